@@ -37,6 +37,7 @@ pub mod leftover;
 mod load;
 mod orphans;
 pub mod replace;
+mod row_inclusion;
 mod row_values;
 mod zones;
 

@@ -52,7 +52,11 @@ mod slow {
         let backup = json(&cluster, &["backup", "create"]).await?;
         let restore = ["restore", "start", backup["id"].as_str().context("no id")?];
 
-        for (change, restarts) in [("DO 0", false), ("UPDATE d.a SET v = 2 WHERE id = 1", true)] {
+        for (change, restarts) in [
+            ("DO 0", false),
+            ("UPDATE d.a SET v = 2 WHERE id = 1", true),
+            ("INSERT INTO d.c VALUES (1,1),(1,1)", true),
+        ] {
             sql::run(&mut client, &["DROP DATABASE d"]).await?;
             cancel(&cluster, &restore, "status", "loading rows", 5_001).await?;
             sql::run(&mut client, &["CREATE VIEW d.later AS SELECT 1"]).await?;

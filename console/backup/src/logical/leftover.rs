@@ -7,6 +7,7 @@ use super::{
     progress::Progress,
     replace::{DISPLACED_PREFIX, tables_of},
     restore::has_own_rows,
+    row_inclusion::{RowInclusion, Side},
     row_values::split_generated,
     session::Session,
     slice::TableReader,
@@ -17,45 +18,35 @@ use super::{
 use shardline_admin::error::OperationError;
 use shardline_model::{reserved_names::is_staged, sql::quote_qualified};
 use std::{io, sync::Arc};
-use xxhash_rust::xxh3::xxh3_128;
 
-/// Bounds on a filter's 64-bit words. With one for each row, it overlooks 1 in 70,000 other rows.
-const WORDS_MIN: u64 = 1 << 16;
-const WORDS_MAX: u64 = 1 << 24;
-
-/// A Bloom filter of a table's rows in a backup, without their generated values.
-struct RowFilter {
-    words: Vec<u64>,
-    has_generated: bool,
+/// Adds a row without its generated values.
+fn add_row(
+    rows: &mut RowInclusion,
+    side: Side,
+    table: &TableEntry,
+    row: &[u8],
+) -> Result<(), OperationError> {
+    match table.generated.is_empty() {
+        true => rows.add(side, row),
+        false => rows.add(side, &split_generated(row).0),
+    }
+    .map_err(temporary_file_error)
 }
 
-impl RowFilter {
-    fn read(backup: &StoredBackup, table: &TableEntry) -> io::Result<Self> {
-        let words = vec![0; table.content.rows.clamp(WORDS_MIN, WORDS_MAX) as usize];
-        let mut filter = Self { words, has_generated: !table.generated.is_empty() };
-        for part in &table.parts {
-            let mut reader = backup.read(part)?;
-            while let Some(row) = reader.next_row()? {
-                for (word, bit) in filter.bits(row) {
-                    filter.words[word] |= bit;
-                }
-            }
+fn temporary_file_error(error: io::Error) -> OperationError {
+    OperationError::precondition("occupied", format!("cannot use a temporary file: {error}"))
+}
+
+fn backup_rows(backup: &StoredBackup, table: &TableEntry) -> Result<RowInclusion, OperationError> {
+    let damaged = |error: io::Error| OperationError::precondition("damaged", error.to_string());
+    let mut rows = RowInclusion::new(table.content.rows);
+    for part in &table.parts {
+        let mut reader = backup.read(part).map_err(damaged)?;
+        while let Some(row) = reader.next_row().map_err(damaged)? {
+            add_row(&mut rows, Side::Superset, table, row)?;
         }
-        Ok(filter)
     }
-
-    fn bits(&self, row: &[u8]) -> [(usize, u64); 4] {
-        let hash =
-            if self.has_generated { xxh3_128(&split_generated(row).0) } else { xxh3_128(row) };
-        [0, 32, 64, 96].map(|shift| {
-            let at = (hash >> shift) as u32 as usize;
-            (at / 64 % self.words.len(), 1 << (at % 64))
-        })
-    }
-
-    fn may_contain(&self, row: &[u8]) -> bool {
-        self.bits(row).iter().all(|(word, bit)| self.words[*word] & bit != 0)
-    }
+    Ok(rows)
 }
 
 /// Refuses a database that has a row or an object which is not from `backup`.
@@ -129,20 +120,22 @@ async fn check_tables(
         };
         let entry = entry.ok_or_else(used)?;
         let reader = TableReader::of(entry, &backup.manifest, &catalog)?;
-        let filter = RowFilter::read(backup, entry)
-            .map_err(|it| OperationError::precondition("damaged", it.to_string()))?;
+        let mut inclusion = backup_rows(backup, entry)?;
         let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
         let mut rows = 0;
         for slice in reader.slices(&mut session, bytes).await? {
             let check = |row: &[u8]| {
                 rows += 1;
-                if rows <= entry.content.rows && filter.may_contain(row) {
-                    progress.check()
-                } else {
-                    Err(used())
+                if rows > entry.content.rows {
+                    return Err(used());
                 }
+                add_row(&mut inclusion, Side::Subset, entry, row)?;
+                progress.check()
             };
             reader.rows(&mut session, slice, check).await?;
+        }
+        if !inclusion.holds().map_err(temporary_file_error)? {
+            return Err(used());
         }
     }
     session.close().await;
