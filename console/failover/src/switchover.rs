@@ -171,6 +171,13 @@ impl Supervisor {
         };
         let mut primary = self.member(&shard.primary);
         let record = self.require_serving(shard, &mut primary).await?;
+        let status = primary.status().await?;
+        if let Some(name) = primary.unlogged_database(&status, &self.catalog()).await {
+            return Err(SupervisorError::Refused(format!(
+                "{source} does not log database {name}, so its replicas may lack rows; restart it \
+                 without binlog_do_db and binlog_ignore_db, and add the replicas again"
+            )));
+        }
         let mut reasons = Vec::new();
         for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
             let mut member = self.member(replica);

@@ -164,6 +164,20 @@ async fn unlogged_databases_keep_a_server_from_being_primary() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unlogged_databases_cannot_be_created() -> Result<()> {
+    let mut config =
+        shardline_tests::ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() };
+    config.tuning.options.push("--binlog-ignore-db=scratch".into());
+    let group = shardline_tests::groups::ReplicatedCluster::start(config).await?;
+    let mut client = group.cluster.connect(0).await?;
+    sql::run(&mut client, &["CREATE DATABASE logged"]).await?;
+    let refused = sql::run(&mut client, &["CREATE DATABASE scratch"]).await;
+    ensure!(format!("{refused:?}").contains("does not log database scratch"), "{refused:?}");
+    ensure!(sql::rows(&mut client, "SHOW DATABASES LIKE 'scratch'").await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unlogged_sources_stop_open_jobs() -> Result<()> {
     let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let jobs = [

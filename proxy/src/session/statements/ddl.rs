@@ -17,6 +17,7 @@ mod unsharded;
 mod values;
 
 pub(crate) mod admin;
+mod binlog_filter;
 mod change;
 mod existing;
 mod job_wait;

@@ -48,6 +48,7 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) async fn create_database(shared: &Arc<Shared>, name: &str) -> Result<(), SqlError> {
     super::check_database(name)?;
     let sql = format!("CREATE DATABASE {}", quote_identifier(name)).into_bytes();
+    super::binlog_filter::require_logged(shared, name).await?;
     let mut wanted = existing::database(shared, name, &sql).await;
     wanted.logged = Some(Logged::Statement { sql, user: String::new() });
     let state = SessionState::new(Names::utf8mb4(), None);

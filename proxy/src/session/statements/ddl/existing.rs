@@ -19,6 +19,7 @@ use shardline_model::{
     change::Change,
     definer::{Definer, SqlSecurity},
     id::ShardId,
+    reserved_names::{is_index_table, is_staged},
     schema::ApplyDetection,
     sql::quote_identifier,
     table_definition::TableSharding,
@@ -154,6 +155,8 @@ async fn unregistered(shared: &Shared, database: &str) -> Result<Unregistered, S
             let object =
                 super::change::object(&TableName { database: schema.clone(), table: name.clone() });
             let is_known = catalog.table(schema, name).is_some()
+                || is_index_table(name)
+                || is_staged(name)
                 || (lower_case == "1"
                     && catalog
                         .tables()
@@ -364,7 +367,11 @@ fn shards(shared: &Shared) -> Vec<ShardId> {
     catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect()
 }
 
-async fn query(shared: &Shared, shard: ShardId, sql: &str) -> Result<Vec<TextRow>, SqlError> {
+pub(super) async fn query(
+    shared: &Shared,
+    shard: ShardId,
+    sql: &str,
+) -> Result<Vec<TextRow>, SqlError> {
     let rows = shared.distributed.control.query(shard, sql).await;
     rows.map(texts).map_err(|error| {
         SqlError::shard_unreachable(&shared.meta.catalog().shard_name(shard), &error.to_string())

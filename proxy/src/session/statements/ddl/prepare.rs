@@ -54,6 +54,7 @@ pub(super) async fn prepared(
                 session.exists_already(*if_not_exists, SqlError::database_exists(name))?;
                 return Ok(PreparedDdl::Answered);
             }
+            super::binlog_filter::require_logged(&session.exec.shared, name).await?;
             existing::database(&session.exec.shared, name, sql).await
         }
         DdlKind::AlterDatabase { name } => {
