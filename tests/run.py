@@ -97,7 +97,9 @@ def build() -> list[Binary]:
     command = [os.environ.get("CARGO", "cargo"), "test", "--locked", "--workspace", "--no-run"]
     command += ["--lib", "--test=*"]
     command += ["--message-format=json-render-diagnostics"]
-    output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
+    # The compiler is faster if its allocator uses huge pages, and keeps them.
+    env = {"MALLOC_CONF": "thp:always,metadata_thp:always,dirty_decay_ms:-1"} | dict(os.environ)
+    output = subprocess.check_output(command, cwd=ROOT, env=env, text=True)
     binaries = []
     for message in map(json.loads, output.splitlines()):
         if message.get("executable") and message["profile"]["test"]:

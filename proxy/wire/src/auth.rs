@@ -10,7 +10,7 @@ pub mod sha256_crypt;
 pub mod verifier;
 
 pub use cache::Sha2Cache;
-pub use rsa::{RsaError, RsaKey};
+pub use rsa::{LazyRsaKey, RsaError, RsaKey};
 pub use scramble::Scramble;
 pub use verifier::{Sha2Verifier, VerifierError, Verifiers};
 

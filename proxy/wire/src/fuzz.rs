@@ -90,7 +90,6 @@ pub fn server_login(bytes: &[u8]) {
         confidential: false,
         tls_required: false,
         host: "localhost".to_owned(),
-        public_key: Bytes::from_static(b"key"),
         scramble: Scramble([b'a'; 20]),
         fresh_scramble: Scramble([b'b'; 20]),
         nonce: [b'c'; 32],
@@ -104,7 +103,10 @@ pub fn server_login(bytes: &[u8]) {
         }
         match step {
             ServerStep::Check(_) => step = login.checked(false),
-            ServerStep::StartTls | ServerStep::Send(_) | ServerStep::LookUp => continue,
+            ServerStep::StartTls
+            | ServerStep::Send(_)
+            | ServerStep::LookUp
+            | ServerStep::LoadKey => continue,
             ServerStep::Accept(_) | ServerStep::Reject(_) => {}
         }
         assert!(!matches!(step, ServerStep::Accept(_)), "a login without the password");

@@ -2,7 +2,7 @@
 
 use crate::{
     auth::{
-        Plugin, RsaError, RsaKey, Scramble, Sha2Cache, Verifiers,
+        LazyRsaKey, Plugin, RsaError, RsaKey, Scramble, Sha2Cache, Verifiers,
         scramble::{self, RandomError},
     },
     capability::Capabilities,
@@ -51,7 +51,7 @@ pub struct ServerConfig {
     /// Whether clients on TCP must use TLS.
     pub tls_required: bool,
     /// The RSA key pair for password exchange over unencrypted connections.
-    pub rsa: Arc<RsaKey>,
+    pub rsa: Arc<LazyRsaKey>,
     /// The fast authentication cache of `caching_sha2_password`.
     pub cache: Arc<Sha2Cache>,
     /// The verifiers that unknown users are checked against.
@@ -67,16 +67,13 @@ pub struct ServerConfig {
 /// Why a server configuration cannot be created.
 #[derive(Clone, Copy, Debug, Error)]
 pub enum ServerConfigError {
-    /// RSA key generation failed.
-    #[error("cannot generate the RSA key pair for password exchange")]
-    Rsa(#[from] RsaError),
     /// The random number generator failed.
     #[error("cannot generate the decoy password for unknown users")]
     Random(#[from] RandomError),
 }
 
 impl ServerConfig {
-    /// Creates a configuration without TLS. Generates an RSA key pair, which takes up to 1 s.
+    /// Creates a configuration without TLS.
     pub fn new(server_version: impl Into<String>) -> Result<Self, ServerConfigError> {
         Ok(Self {
             server_version: server_version.into(),
@@ -85,7 +82,7 @@ impl ServerConfig {
             default_plugin: Plugin::Native,
             tls: None,
             tls_required: false,
-            rsa: Arc::new(RsaKey::generate()?),
+            rsa: Arc::new(LazyRsaKey::new(RsaKey::generate)),
             cache: Arc::new(Sha2Cache::new()),
             decoy: Verifiers::decoy()?,
             forwarders: Vec::new(),
@@ -105,7 +102,6 @@ impl ServerConfig {
             confidential: stream.is_confidential(),
             tls_required: self.tls_required,
             host: stream.peer_host(),
-            public_key: Bytes::copy_from_slice(self.rsa.public_pem()),
             scramble,
             fresh_scramble: Scramble::random()?,
             nonce: scramble::printable()?,
@@ -154,6 +150,9 @@ pub enum AcceptError {
     /// The random number generator failed.
     #[error("the system random number generator failed")]
     Random(#[from] RandomError),
+    /// RSA key generation failed.
+    #[error("cannot generate the RSA key pair for password exchange")]
+    Rsa(#[from] RsaError),
     /// The password check task ended without a result.
     #[error("the password check was cancelled")]
     CheckCancelled,
@@ -296,6 +295,14 @@ async fn drive(
                 connection.queue_packet(&payload);
                 connection.flush().await?;
                 handshake.receive(&read(connection).await?)
+            }
+            ServerStep::LoadKey => {
+                let rsa = Arc::clone(&config.rsa);
+                let load =
+                    move || (**rsa).as_ref().map(ServerHandshake::public_key).map_err(|it| *it);
+                tokio::task::spawn_blocking(load)
+                    .await
+                    .map_err(|_| AcceptError::CheckCancelled)??
             }
             ServerStep::Check(check) => {
                 let rsa = Arc::clone(&config.rsa);

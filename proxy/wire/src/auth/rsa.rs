@@ -42,7 +42,7 @@ impl std::fmt::Debug for RsaKey {
 }
 
 impl RsaKey {
-    /// Generates a 2048-bit key pair. Takes up to 1 s, so call it once at startup.
+    /// Generates a 2048-bit key pair. Takes up to 1 s.
     pub fn generate() -> Result<Self, RsaError> {
         let key =
             PrivateDecryptingKey::generate(KeySize::Rsa2048).map_err(|_| RsaError::Generate)?;
@@ -72,6 +72,10 @@ impl RsaKey {
         }
     }
 }
+
+/// A key pair that is generated on first use, because most clients never need it. Use it off the
+/// event loop.
+pub type LazyRsaKey = std::sync::LazyLock<Result<RsaKey, RsaError>>;
 
 /// Encrypts a password for the server whose public key is `pem`.
 pub fn encrypt(pem: &[u8], password: &[u8], scramble: &Scramble) -> Result<Vec<u8>, RsaError> {

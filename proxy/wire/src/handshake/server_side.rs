@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     auth::{
-        Plugin, RsaKey, Scramble, Sha2Verifier, Verifiers,
+        LazyRsaKey, Plugin, RsaKey, Scramble, Sha2Verifier, Verifiers,
         ed25519::{self, Nonce},
         scramble::{check_native, check_sha2},
     },
@@ -47,6 +47,8 @@ pub enum ServerStep {
     LookUp,
     /// Send the payload, then pass the client's response to `receive`.
     Send(Bytes),
+    /// Get the RSA key off the event loop, then call `public_key`.
+    LoadKey,
     /// Run the password check off the event loop, then call `checked`.
     Check(Box<FullCheck>),
     /// Authentication succeeded. Send the payload, if any, before the caller's final OK packet.
@@ -75,12 +77,12 @@ impl std::fmt::Debug for FullCheck {
 
 impl FullCheck {
     /// Checks the password and, if it is correct, returns its digest to cache. Takes 1-2 ms.
-    pub fn run(&self, rsa: &RsaKey) -> Option<[u8; 32]> {
+    pub fn run(&self, rsa: &LazyRsaKey) -> Option<[u8; 32]> {
         let decrypted;
         let password = match &self.secret {
             Secret::Clear(password) => Some(password),
             Secret::Encrypted(message) => {
-                decrypted = rsa.decrypt(message, &self.scramble).ok();
+                decrypted = rsa.as_ref().ok()?.decrypt(message, &self.scramble).ok();
                 decrypted.as_ref()
             }
         };
@@ -124,7 +126,6 @@ pub struct ServerHandshake {
     confidential: bool,
     tls_required: bool,
     host: String,
-    public_key: Bytes,
     scramble: Scramble,
     fresh_scramble: Scramble,
     nonce: Nonce,
@@ -151,8 +152,6 @@ pub struct HandshakeSettings {
     pub tls_required: bool,
     /// The client's host, for error messages.
     pub host: String,
-    /// The RSA public key in PEM format, for clients that request it.
-    pub public_key: Bytes,
     /// The challenge of the initial handshake.
     pub scramble: Scramble,
     /// The challenge for an auth switch request.
@@ -183,7 +182,6 @@ impl ServerHandshake {
             confidential: terms.confidential,
             tls_required: terms.tls_required,
             host: terms.host,
-            public_key: terms.public_key,
             scramble: terms.scramble,
             fresh_scramble: terms.fresh_scramble,
             nonce: terms.nonce,
@@ -392,11 +390,14 @@ impl ServerHandshake {
         }
     }
 
+    /// Answers the client's request for the public key.
+    pub fn public_key(key: &RsaKey) -> ServerStep {
+        ServerStep::Send(more_data(key.public_pem()))
+    }
+
     fn password(&mut self, payload: &[u8]) -> ServerStep {
         let secret = match (self.confidential, payload) {
-            (false, [exchange::WANT_PUBLIC_KEY]) => {
-                return ServerStep::Send(more_data(&self.public_key));
-            }
+            (false, [exchange::WANT_PUBLIC_KEY]) => return ServerStep::LoadKey,
             (false, message) => Secret::Encrypted(message.to_vec()),
             (true, [password @ .., 0]) => Secret::Clear(password.to_vec()),
             (true, _) => return self.reject(bad_handshake()),
