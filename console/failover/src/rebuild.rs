@@ -5,6 +5,8 @@ use crate::{
     Supervisor,
     blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
+    gtid::GtidHistory,
+    probe::{ServerProbe, ShardProbe},
     provision::{USER_TABLES, empty, provision, require_clonable},
     record::GroupRecord,
     salvage,
@@ -43,17 +45,37 @@ pub(super) struct Rebuilds {
     /// When each replica was last seen being rebuilt.
     tried: BTreeMap<String, Instant>,
     last: Option<(ServerAddress, JoinHandle<bool>)>,
+    /// A rebuilt replica that may still be replaying the binlog, and the history that ends that.
+    catching_up: Option<(ServerAddress, Option<GtidHistory>)>,
 }
 
 impl Rebuilds {
     /// Notes the end of a rebuild. Call it before a probe, so that no command is based on a state
     /// from the middle of one.
     pub(super) async fn reap(&mut self) {
-        if let Some((replica, task)) = self.last.take_if(|(_, task)| task.is_finished())
-            && !task.await.unwrap_or(false)
-        {
+        let Some((replica, task)) = self.last.take_if(|(_, task)| task.is_finished()) else {
+            return;
+        };
+        if task.await.unwrap_or(false) {
+            self.catching_up = Some((replica, None));
+        } else {
+            self.catching_up = None;
             // A replica that keeps failing must not starve the others.
             self.tried.insert(place(&replica), Instant::now());
+        }
+    }
+
+    /// Notes whether the last rebuilt replica has caught up, or has left.
+    pub(super) fn observe(&mut self, look: &ShardProbe) {
+        let Some((address, target)) = &mut self.catching_up else { return };
+        let Some(primary) = look.primary.status() else { return };
+        let target = target.get_or_insert_with(|| primary.history.clone());
+        let replica =
+            look.replicas.iter().find(|it| it.address == *address).and_then(ServerProbe::status);
+        // After a failover, the target may have commits that no server kept.
+        if replica.is_none_or(|it| it.history.contains(target)) || !primary.history.contains(target)
+        {
+            self.catching_up = None;
         }
     }
 
@@ -65,6 +87,7 @@ impl Rebuilds {
     /// Whether no rebuild runs, and enough time has passed since the replica's last one.
     pub(super) fn is_due(&self, replica: &ServerAddress) -> bool {
         self.last.is_none()
+            && self.catching_up.as_ref().is_none_or(|(other, _)| other == replica)
             && self.tried.get(&place(replica)).is_none_or(|at| at.elapsed() >= REBUILD_PAUSE)
     }
 

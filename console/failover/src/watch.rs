@@ -122,6 +122,7 @@ impl ShardWatcher {
         let commands = self.group.step(Instant::now(), &look, handover, policy);
         let rebuilds = commands.iter().filter(|it| matches!(it, Command::Rebuild(..))).count();
         self.needs_repair = rebuilds == shard.replicas.len() || self.group.record().is_fenced();
+        self.rebuilds.observe(&look);
         self.last = Some(look);
         for command in commands {
             // At startup, the refusal would name a policy that the operator has not chosen.
