@@ -15,6 +15,7 @@ mod log_file;
 mod replay_check;
 mod retention;
 
+mod ansi_quotes;
 pub mod clone;
 mod dump;
 mod dump_scheduler;

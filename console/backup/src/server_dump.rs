@@ -65,6 +65,9 @@ pub async fn dump(
         rows::dump_table(table, &mut snapshot, &mut control, sink).await?;
     }
     schema.check_not_swapped(&mut control).await?;
+    for sql in schema.add_indexes() {
+        sink.execute(sql.as_bytes()).await?;
+    }
     for sql in &schema.programs {
         sink.execute(sql).await?;
     }

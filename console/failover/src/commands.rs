@@ -171,6 +171,7 @@ impl Claim {
             self.apply_all().await?;
             self.stop_replicating().await?;
         }
+        self.restore_strict_mode().await?;
         for sql in WAITING_COMMITS {
             self.execute_translated(sql).await?;
         }
@@ -302,6 +303,7 @@ impl Claim {
             );
         }
         self.set_acknowledges(acknowledges).await?;
+        self.lift_strict_mode().await?;
         let dialect = self.dialect;
         let own = match dialect {
             Dialect::Mariadb => {

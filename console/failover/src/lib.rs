@@ -27,6 +27,7 @@ mod log_events;
 pub mod member;
 mod outage;
 mod relay_log;
+mod strict_mode;
 
 pub mod data_marks;
 mod failover;

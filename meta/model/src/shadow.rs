@@ -20,8 +20,13 @@ pub const CLOCK_FUNCTIONS: [&str; 6] =
 
 /// Session variables that affect the values of defaults and generated columns, and that the binary
 /// log omits.
-pub const UNLOGGED_EXPRESSION_VARIABLES: [&str; 3] =
-    ["block_encryption_mode", "default_week_format", "div_precision_increment"];
+pub const UNLOGGED_EXPRESSION_VARIABLES: [&str; 5] = [
+    "block_encryption_mode",
+    "default_regex_flags",
+    "default_week_format",
+    "div_precision_increment",
+    "old_mode",
+];
 
 /// How to build a shadow table and keep it current.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

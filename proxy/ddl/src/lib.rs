@@ -3,6 +3,7 @@
 
 pub mod alter;
 pub mod clauses;
+pub mod explicit_defaults;
 pub mod foreign_keys;
 pub mod held_names;
 pub mod index_change;

@@ -52,6 +52,10 @@ pub(super) const ROWS_LISTED_MAX: usize = 16;
 /// Bytes reserved for a packet's overhead beyond its statements.
 const STATEMENT_ROOM: usize = 4_096;
 
+/// No other writer causes these errors, so `merge` must not pass over the row.
+const HA_FTS_INVALID_DOCID: u16 = 182;
+const OUT_OF_RANGE: &str = "ERROR 1690 ";
+
 /// Transient errors: lock waits, deadlocks, full disks, read-only or stopping servers, and kills.
 /// Any other error of an undo statement is attributed to its row.
 const PASSING: [u16; 20] = [
@@ -155,6 +159,11 @@ impl Undo<'_> {
                         survey.undone += 1;
                         continue;
                     };
+                    if self.may_recompute && reason.starts_with(OUT_OF_RANGE) {
+                        return Err(CompensationError::Never(format!(
+                            "{reason}; if that is a virtual column, correct its expression on this shard's primary"
+                        )));
+                    }
                     reason
                 };
                 survey.differing += 1;
@@ -275,6 +284,12 @@ impl Undo<'_> {
         if let Some((_, error)) = answer.failed {
             if is_transient(error.code) {
                 return Err(CompensationError::Later(ControlError::Refused(error)));
+            }
+            if error.code == HA_FTS_INVALID_DOCID {
+                return Err(CompensationError::Never(
+                    "a full-text index rejects a row's old FTS_DOC_ID; drop the table's FULLTEXT indexes on \
+                     this shard's primary, wait for the compensation, and add them again".to_owned(),
+                ));
             }
             return Ok((false, error.to_string()));
         }

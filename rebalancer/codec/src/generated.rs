@@ -12,6 +12,7 @@ use shardline_binlog::undo::{
     DEFAULT_EXPRESSION_SETTINGS, Generated, SIGNED_SUBTRACTION, UtcOffset, expression_settings,
 };
 use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
+use shardline_syntax::ddl::ShownTable;
 
 /// The zone of [`crate::SESSION`].
 pub const UTC: &str = "+00:00";
@@ -119,6 +120,13 @@ impl ZoneFinder {
         if !depends_on_time_zone(table) {
             return Ok(None);
         }
+        Self::with_all_zones(server, table).await.map(Some)
+    }
+
+    async fn with_all_zones<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+    ) -> Result<Self, Q::Error> {
         let mut finder = Self::create(server, table).await?;
         // No offset reproduces an interval that spans a change to daylight saving time.
         let default = server.query(b"SELECT @@global.time_zone").await?;
@@ -127,6 +135,27 @@ impl ZoneFinder {
             .chain(default.first().map(|row| text(row, 0)))
             .map(RowSettings::in_zone)
             .collect();
+        Ok(finder)
+    }
+
+    /// Like [`Self::open`]. On MySQL, the zone must also satisfy the CHECK constraints.
+    async fn open_with_checks<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+    ) -> Result<Option<Self>, Q::Error> {
+        let checks = ShownTable::parse(&table.create).zone_dependent_checks();
+        let switch = b"SHOW VARIABLES LIKE 'check_constraint_checks'";
+        if checks.is_empty() || !server.query(switch).await?.is_empty() {
+            return Self::open(server, table).await;
+        }
+        let mut table = table.clone();
+        for column in &mut table.columns {
+            column.is_read |= checks.iter().any(|it| it.columns.contains(&column.name));
+        }
+        let mut finder = Self::with_all_zones(server, &table).await?;
+        finder
+            .matches
+            .extend(checks.iter().map(|it| format!(" AND ({}) IS NOT FALSE", it.condition)));
         Ok(Some(finder))
     }
 
@@ -139,7 +168,7 @@ impl ZoneFinder {
         table: &TableSchema,
     ) -> Result<Option<Self>, Q::Error> {
         let has_virtual_index = !zone_dependent_indexes(table).is_empty();
-        let mut finder = match Self::open(server, table).await? {
+        let mut finder = match Self::open_with_checks(server, table).await? {
             Some(finder) => finder,
             None if has_virtual_index
                 || depends_on_variables(table)

@@ -19,9 +19,11 @@ const EXTRAS: [&str; 6] = [
     "ALTER TABLE d.t DROP gone",
 ];
 /// DDL that depends on session variables which the binary log lacks.
-const UNLOGGED_SETTINGS: [&str; 6] = [
+const UNLOGGED_SETTINGS: [&str; 8] = [
     "SET innodb_strict_mode = 0, system_versioning_alter_history = KEEP, default_week_format = 3",
-    "CREATE TABLE d.weeks (day DATE) ROW_FORMAT=FIXED WITH SYSTEM VERSIONING",
+    "CREATE TABLE d.versions (day DATE) ROW_FORMAT=FIXED WITH SYSTEM VERSIONING",
+    "ALTER TABLE d.versions ADD n INT",
+    "CREATE TABLE d.weeks (day DATE PRIMARY KEY)",
     "INSERT INTO d.weeks VALUES ('2021-01-01')",
     "ALTER TABLE d.weeks ADD w INT DEFAULT (WEEK(day))",
     "SET default_storage_engine = MyISAM, old_mode = ''",

@@ -1,5 +1,7 @@
 //! Filters account statements out of a binlog that is replayed on servers with their own accounts.
 
+use super::ansi_quotes::{mode_of, with_backticks};
+use shardline_router::lexer::SqlMode;
 use std::io::{self, BufRead, Write};
 
 /// Statement terminator in `mariadb-binlog` output, at the end of a line.
@@ -25,16 +27,31 @@ const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS `_shardline`\n/*!*/;\n";
 /// Copies decoded binlog text, replacing account statements with a no-op.
 pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> io::Result<()> {
     let (mut line, mut inside, mut dropped) = (Vec::new(), false, false);
+    let mut mode = SqlMode::default();
+    // The statement so far, if it may have names in double quotes.
+    let mut held = None::<Vec<u8>>;
     while text.read_until(b'\n', &mut line)? > 0 {
         // Lines between statements are comments. MySQL's client would send them as statements,
         // which the server rejects inside a CREATE TABLE .. SELECT.
         if !inside && !line.starts_with(b"#") {
             (inside, dropped) = (true, is_about_accounts(&line));
+            mode = mode_of(&line).unwrap_or(mode);
+            held = mode.ansi_quotes.then(Vec::new);
+        }
+        // Row events may be long.
+        if line == b"BINLOG '\n" {
+            out.write_all(&held.take().unwrap_or_default())?;
         }
         if inside && !dropped {
-            out.write_all(&line)?;
+            match &mut held {
+                Some(held) => held.extend_from_slice(&line),
+                None => out.write_all(&line)?,
+            }
         }
         if line.trim_ascii_end().ends_with(END) {
+            if let Some(sql) = held.take() {
+                out.write_all(&with_backticks(&sql, mode))?;
+            }
             if dropped {
                 out.write_all(INSTEAD)?;
             }
@@ -42,6 +59,7 @@ pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> i
         }
         line.clear();
     }
+    out.write_all(&held.unwrap_or_default())?;
     out.flush()
 }
 

@@ -305,7 +305,7 @@ impl RecoveryPlan {
             return Ok(());
         }
         tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "replaying shard binlog");
-        let (mut reader, tool) = (kit.command(Tool::Binlog)?, kit.tool(Tool::Binlog));
+        let (mut reader, tool) = (kit.own_binlog_reader()?, kit.tool(Tool::Binlog));
         reader.args(["--no-defaults", "--verify-binlog-checksum"]);
         match (&stretch.from, &stretch.to) {
             // Skip transactions that are already applied or lie past the target.

@@ -132,6 +132,11 @@ impl Toolset {
         let folder = (self.dialect == Dialect::Mysql).then_some(&*self.folder);
         self.tool(tool).command_in(folder)
     }
+
+    /// The binlog reader of a server on this host. An older one omits the settings that it does not know.
+    pub fn own_binlog_reader(&self) -> Result<Command, OperationError> {
+        self.tool(Tool::Binlog).command_in(Some(&self.folder))
+    }
 }
 
 /// An owner-only option file with connection settings and credentials. Removed on drop.

@@ -9,6 +9,7 @@ use super::{
     slice::INSERT_HISTORY,
     store::StoredBackup,
     target::Target,
+    worker_pool::WorkerPool,
     zones::RowZones,
 };
 use parking_lot::Mutex;
@@ -92,8 +93,23 @@ pub(super) struct Loader {
 }
 
 impl Loader {
+    /// Loads all remaining files.
+    pub(super) async fn run_workers(
+        self: &Arc<Self>,
+        workers: usize,
+    ) -> Result<(), OperationError> {
+        let threads = WorkerPool::start("restore", workers)?;
+        let pool =
+            InsertPool::new(self.target.login.clone(), workers.max(1), self.progress.clone());
+        let loaded = threads
+            .all(Vec::from_iter((0..workers.max(1)).map(|_| self.clone().run(pool.clone()))))
+            .await;
+        pool.close().await;
+        loaded.map(drop)
+    }
+
     /// Worker loop: loads files until none are left.
-    pub(super) async fn run(self: Arc<Self>, pool: InsertPool) -> Result<(), OperationError> {
+    async fn run(self: Arc<Self>, pool: InsertPool) -> Result<(), OperationError> {
         let applier = pool.applier();
         loop {
             self.progress.check()?;
@@ -101,7 +117,7 @@ impl Loader {
             let Some((number, (table, part))) = next else { return Ok(()) };
             let read = self.read(&part, &mut FileWriter::new(&applier, &self.tables[table])).await;
             // Also after an error, so that no statement overtakes a retry.
-            read.and(applier.wait().await).inspect_err(|_| self.progress.give_up())?;
+            read.and(applier.wait().await).inspect_err(|_| self.parts.lock().clear())?;
             if let Some(checkpoint) = &self.checkpoint {
                 checkpoint.save(&self.target, &self.kept.manifest.id, Some(number)).await;
             }

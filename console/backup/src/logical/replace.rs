@@ -142,11 +142,12 @@ impl<'a> Replacement<'a> {
         !self.is_mariadb && element.is_check()
     }
 
-    /// Adding a CHECK constraint rebuilds a table, which may change its generated columns. Such a
-    /// table has its constraints from the start, under names that the server chooses.
+    /// Adding a CHECK constraint rebuilds a table, which may change its generated columns, or test
+    /// its rows in the wrong zone. Such a table has its constraints from the start, under names that the
+    /// server chooses.
     fn keeps_checks(&self, table: &TableEntry) -> bool {
         let shown = table.definition();
-        may_depend_on_time_zone(&shown)
+        (may_depend_on_time_zone(&shown) || !shown.zone_dependent_checks().is_empty())
             && shown.elements.iter().any(|it| self.is_deferred_check(it))
     }
 

@@ -10,7 +10,6 @@ use super::{
         set_clause, shorten_damaged_defaults,
     },
     definitions, foreign_keys,
-    insert_pool::InsertPool,
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
@@ -21,7 +20,6 @@ use super::{
     slice::TableReader,
     store::StoredBackup,
     target::Target,
-    worker_pool::WorkerPool,
     zones,
 };
 use crate::{empty_geometry, engines::REMOTE_ENGINES};
@@ -41,6 +39,9 @@ pub(super) const SINGLE: &str = "SINGLE";
 
 /// Marks the message of a statement that a proxy does not support.
 const REFUSED: &str = "ERROR 1235 ";
+
+/// Marks the message of an error in SQLSTATE class 22, as from an expression.
+const DATA_EXCEPTION: &str = " (22";
 
 /// The code of the error after which a resumed restore starts again from its beginning.
 const NOT_RESUMABLE: &str = "not_resumable";
@@ -161,6 +162,10 @@ async fn load_tables(
         if entry.clause.as_ref().or(rule).is_some_and(|clause| !clause.starts_with(SINGLE)) {
             alters.extend(declare_period(entry));
         }
+        let name = quote_qualified(&entry.database, &entry.name);
+        let (create, indexes) = entry.definition().defer_fulltext_indexes(&name);
+        entry.create = create;
+        alters.extend(indexes);
         if !kept.manifest.is_exact() {
             entry.create = shorten_damaged_defaults(&entry.create);
         }
@@ -174,14 +179,23 @@ async fn load_tables(
         checkpoint = Checkpoint::new(&target.catalog().await?, &kept.manifest, &entries)
             .filter(|_| notes.is_empty());
     }
-    let load = Arc::new(loader(kept, &entries, target, checkpoint, is_resumed, progress).await?);
-    let threads = WorkerPool::start("restore", workers)?;
-    let pool = InsertPool::new(target.login.clone(), workers.max(1), progress.clone());
-    let loaded = threads
-        .all(Vec::from_iter((0..workers.max(1)).map(|_| load.clone().run(pool.clone()))))
-        .await;
-    pool.close().await;
-    drop(threads);
+    let mut load =
+        Arc::new(loader(kept, &entries, target, checkpoint, is_resumed, progress).await?);
+    let mut loaded = load.run_workers(workers).await;
+    let unused = Vec::from_iter(entries.iter().filter_map(|it| {
+        it.definition().unused_virtual_columns(&quote_qualified(&it.database, &it.name))
+    }));
+    if loaded.as_ref().is_err_and(|it| it.message.contains(DATA_EXCEPTION)) && !unused.is_empty() {
+        // A later restore must not resume with these tables.
+        Checkpoint::remove(target, &kept.manifest.id).await;
+        for columns in unused {
+            Session::open(&target.login).await?.run(&columns.drop).await?;
+            // With a full-text index, MariaDB would compute the columns.
+            alters.insert(0, columns.add);
+        }
+        load = Arc::new(loader(kept, &entries, target, None, true, progress).await?);
+        loaded = load.run_workers(workers).await;
+    }
     // Rows of the earlier attempt may have caused the error, so a retry restarts the load.
     if loaded.as_ref().err().is_none_or(|error| is_resumed && error.code == "statement") {
         Checkpoint::remove(target, &kept.manifest.id).await;
@@ -192,7 +206,9 @@ async fn load_tables(
     }));
     for alter in alters {
         let mut session = Session::open(&target.login).await?;
-        session.run("SET system_versioning_alter_history = KEEP").await?;
+        if session.is_mariadb().await? {
+            session.run("SET system_versioning_alter_history = KEEP").await?;
+        }
         session.run(&alter).await?;
     }
     for entry in entries.iter().filter(|it| it.definition().is_sequence) {

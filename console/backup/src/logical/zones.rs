@@ -32,7 +32,10 @@ impl RowZones {
         target: &Target,
         table: &TableEntry,
     ) -> Result<Option<Self>, OperationError> {
-        if table.generated.is_empty() && !has_expressions(table) {
+        if table.generated.is_empty()
+            && !has_expressions(table)
+            && table.definition().zone_dependent_checks().is_empty()
+        {
             return Ok(None);
         }
         let mut server = target.server(&target.catalog().await?, None).await?;

@@ -20,13 +20,17 @@ const ZONE_TABLES: [&str; 5] = [
     "time_zone_leap_second",
 ];
 /// The global variables that a binlog omits, and that affect the rows or tables which it gives.
-pub const VARIABLES: [&str; 6] = [
+pub const VARIABLES: [&str; 10] = [
     "time_zone",
     "div_precision_increment",
     "default_week_format",
     "lc_time_names",
     "default_storage_engine",
     "innodb_default_row_format",
+    "innodb_ft_enable_stopword",
+    "block_encryption_mode",
+    "default_regex_flags",
+    "old_mode",
 ];
 
 /// Starts the first line of a script in format 1.
@@ -96,10 +100,13 @@ pub(crate) fn write_script(
         let sink = &mut Script(out);
         dump_time_zones(address, account, sink).await?;
         for name in VARIABLES {
+            if source.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?.is_empty() {
+                continue;
+            }
             let [value, mut literal] = texts(
                 &source.row(&format!("SELECT @@global.{name}, QUOTE(@@global.{name})")).await?,
             );
-            if value.bytes().all(|it| it.is_ascii_digit()) {
+            if value.parse::<u64>().is_ok() {
                 literal = value;
             }
             sink.execute(format!("SET GLOBAL {name} = {literal}").as_bytes()).await?;

@@ -15,6 +15,7 @@ use shardline_codec::{
     generated::{RowSettings, ZoneFinder},
 };
 use shardline_model::sql::quote_identifier;
+use shardline_syntax::ddl::{ShownTable, UnusedVirtualColumns};
 
 /// A statement ends once its values have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -38,7 +39,13 @@ pub(super) async fn dump_table(
         Rows::All => ("INSERT", String::new()),
         Rows::Matching(condition) => ("INSERT IGNORE", format!(" WHERE {condition}")),
     };
-    let (schema, history) = with_history(table);
+    let (mut schema, history) = with_history(table);
+    snapshot.rows("SAVEPOINT before_table").await?;
+    let failing = failing_virtual_columns(table, snapshot).await;
+    if let Some(columns) = &failing {
+        sink.execute(columns.drop.as_bytes()).await?;
+        schema.columns.retain(|it| !columns.names.contains(&it.name));
+    }
     if !history.is_empty() {
         sink.execute(b"SET system_versioning_insert_history = 1").await?;
     }
@@ -52,7 +59,6 @@ pub(super) async fn dump_table(
     let select =
         format!("SELECT {} FROM {}{history}{condition}", selected.join(", "), schema.qualified());
     let failed = |error| format!("{}: {error}", schema.qualified());
-    snapshot.rows("SAVEPOINT before_table").await?;
     snapshot.connection.start_rows(select).await.map_err(|it| snapshot.failed(failed(it)))?;
 
     let mut batch = Vec::new();
@@ -75,6 +81,9 @@ pub(super) async fn dump_table(
             "the copy has NULL for empty geometries"
         );
     }
+    if let Some(columns) = failing {
+        sink.execute(columns.add.as_bytes()).await?;
+    }
 
     // An instant ALTER can give a column's name to another, without an error for the snapshot.
     let current = snapshot.table(&schema.database, &schema.name).await?;
@@ -83,6 +92,19 @@ pub(super) async fn dump_table(
     }
     // This releases the table's metadata lock.
     snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await.map(drop)
+}
+
+/// The columns to add after the rows, if an INSERT could not compute one of them.
+async fn failing_virtual_columns(
+    table: &Table,
+    snapshot: &mut Source,
+) -> Option<UnusedVirtualColumns> {
+    let (Rows::All, name) = (&table.rows, table.schema.qualified()) else { return None };
+    let unused = ShownTable::parse(&table.schema.create).unused_virtual_columns(&name)?;
+    let columns = table.schema.columns.iter().filter(|it| unused.names.contains(&it.name));
+    let values = Vec::from_iter(columns.map(|it| format!("MAX(LENGTH({}))", it.expression)));
+    let computed = snapshot.rows(&format!("SELECT {} FROM {name}", values.join(", "))).await;
+    computed.is_err().then_some(unused)
 }
 
 fn may_be_empty(column: &ColumnSchema) -> bool {

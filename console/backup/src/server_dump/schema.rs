@@ -43,6 +43,10 @@ pub(super) enum Rows {
     Matching(String),
 }
 
+fn defer_indexes(table: &TableSchema) -> (String, Vec<String>) {
+    ShownTable::parse(&table.create).defer_fulltext_indexes(&table.qualified())
+}
+
 impl Schema {
     pub(super) async fn read(
         source: &mut Source,
@@ -95,10 +99,15 @@ impl Schema {
         let tables = self.children_first().into_iter().flat_map(|schema| {
             [
                 format!("USE {}", quote_identifier(&schema.database)),
-                without_inherited_collations(&schema.create),
+                without_inherited_collations(&defer_indexes(schema).0),
             ]
         });
         self.databases.iter().cloned().chain(tables).collect()
+    }
+
+    /// The statements that add the indexes which must follow the rows.
+    pub(super) fn add_indexes(&self) -> Vec<String> {
+        self.tables.iter().flat_map(|it| defer_indexes(&it.schema).1).collect()
     }
 
     /// Orders each table before those that it references, as far as cycles allow. MariaDB keeps a

@@ -4,18 +4,47 @@
 
 use crate::error::SqlError;
 use shardline_backend::state::SessionState;
+use shardline_ddl::explicit_defaults::{with_engine, with_week_mode};
 use shardline_model::shadow::UNLOGGED_EXPRESSION_VARIABLES;
+use shardline_router::lexer::SqlMode;
 
 /// Those that affect the table itself.
-const UNLOGGED: [&str; 5] = [
+const UNLOGGED: [&str; 6] = [
     "default_storage_engine",
     "innodb_compression_default",
+    "innodb_ft_enable_stopword",
     "innodb_strict_mode",
     "max_heap_table_size",
     "system_versioning_alter_history",
 ];
 
-/// Returns a statement for MariaDB with those that the session has changed.
+/// Writes out the session's defaults that the statement would store in a definition.
+pub(crate) fn with_defaults(state: &SessionState, mode: SqlMode, sql: &[u8]) -> Vec<u8> {
+    let engine = state.variable("default_storage_engine");
+    let sql = engine
+        .and_then(|it| with_engine(sql, mode, &it.plain_text()))
+        .unwrap_or_else(|| sql.to_vec());
+    let week_mode = state.variable("default_week_format").filter(|_| !mode.is_mariadb());
+    week_mode.and_then(|it| with_week_mode(&sql, mode, &it.plain_text())).unwrap_or(sql)
+}
+
+/// Returns a warning if the statement builds a full-text index with the session's own stopwords.
+pub(crate) fn stopword_warning(state: &SessionState, sql: &[u8]) -> Option<String> {
+    let mut names = ["innodb_ft_enable_stopword", "innodb_ft_user_stopword_table"].into_iter();
+    let name = names.find(|it| state.variable(it).is_some() && has_word(sql, "FULLTEXT"))?;
+    Some(format!(
+        "Replicas, restores and table rebuilds use the servers' {name}, not this session's; \
+         set it on every server"
+    ))
+}
+
+fn has_word(sql: &[u8], word: &str) -> bool {
+    sql.split(|byte| !byte.is_ascii_alphanumeric())
+        .any(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Returns a statement for MariaDB with those that the session has changed. A recovery applies them,
+/// but a replica ignores them.
 pub(crate) fn with_settings(state: &SessionState, sql: &[u8]) -> Vec<u8> {
     let changed = state.variables().filter(|(name, _)| {
         UNLOGGED.contains(name) || UNLOGGED_EXPRESSION_VARIABLES.contains(name)
@@ -35,11 +64,7 @@ pub(crate) fn check_utf8_alias(state: &SessionState, sql: &[u8]) -> Result<(), S
     let has_flag = |value: String| value.contains(&flag) || value.contains("UTF8_IS_UTF8MB3");
     let is_changed =
         state.variable("old_mode").is_some_and(|it| !has_flag(it.as_str().to_uppercase()));
-    if is_changed
-        && sql
-            .split(|byte| !byte.is_ascii_alphanumeric())
-            .any(|word| word.eq_ignore_ascii_case(b"utf8"))
-    {
+    if is_changed && has_word(sql, "utf8") {
         let reason = "replicas would not read 'utf8' as this session's old_mode does";
         return Err(SqlError::not_supported(reason, "write utf8mb4 or utf8mb3"));
     }

@@ -28,6 +28,7 @@ mod reshard_keys;
 pub(super) use dry_run::dry_run_program;
 
 use super::{audit_log::AuditCategory, implicit_commit::commit_before};
+use crate::cluster::schema_change::unlogged_settings::stopword_warning;
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
     error::{SqlError, failure::Failure, number},
@@ -197,6 +198,9 @@ impl Session {
         }
         if let DdlKind::CreateTable { table, .. } = &ddl.kind {
             Box::pin(self.colocate_awaiting(table, deadline)).await?;
+        }
+        if let Some(warning) = stopword_warning(&self.exec.state, &ddl.sql) {
+            self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, warning);
         }
         self.exec.note_affected(affected_rows);
         let (warnings, session) =

@@ -3,7 +3,9 @@
 //! changes.
 
 use super::foreign_keys::{self, ForeignKey};
-use crate::cluster::schema_change::unlogged_settings::{check_utf8_alias, with_settings};
+use crate::cluster::schema_change::unlogged_settings::{
+    check_utf8_alias, with_defaults, with_settings,
+};
 use crate::{
     cluster::{exact_definition, schema::Definition},
     error::{SqlError, failure::Failure},
@@ -364,7 +366,8 @@ pub(super) async fn run_ddl(
     sql: &[u8],
 ) -> Result<(), Failure> {
     check_utf8_alias(&exec.state, sql)?;
-    let sql = if exec.mode.is_mariadb() { with_settings(&exec.state, sql) } else { sql.to_vec() };
+    let sql = with_defaults(&exec.state, exec.mode, sql);
+    let sql = if exec.mode.is_mariadb() { with_settings(&exec.state, &sql) } else { sql };
     exec.on_shard(shard, &sql).await.map(drop)
 }
 

@@ -19,7 +19,7 @@ use shardline_model::{
     change::Change,
     details::{Constraints, DetailsChange},
     moves::DesiredState,
-    shadow::{Shadow, UNLOGGED_EXPRESSION_VARIABLES, Version},
+    shadow::{Shadow, Version},
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
@@ -32,6 +32,17 @@ const SMALL_ROWS_MAX: u64 = 10_000;
 const UNSAFE_FOR_REPLICAS: u16 = 1674;
 /// ER_ALTER_OPERATION_NOT_SUPPORTED_REASON.
 const NOT_ONLINE: u16 = 1846;
+
+/// Session variables that the binary log omits, each with how servers print what reads it.
+const UNLOGGED_OPERATORS: [(&str, &str); 5] = [
+    ("block_encryption_mode", "aes_"),
+    ("default_regex_flags", "regexp"),
+    ("div_precision_increment", " / "),
+    ("default_week_format", "week("),
+    ("old_mode", "cast("),
+];
+/// A table's expressions take this many of them from whichever session opened it.
+const FIXED_AT_OPEN: usize = 3;
 
 /// An ALTER TABLE that has passed its dry run.
 pub(super) struct Alteration<'a> {
@@ -70,7 +81,7 @@ impl Alteration<'_> {
         }
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         // Replicas would evaluate such a default themselves, but a shadow table's rows are logged.
-        if let Some(column) = self.nondeterministic_column(exec)
+        if let Some(column) = self.nondeterministic_column(exec, wanted).await?
             && has_rows(&exec.shared, table, wanted).await?
         {
             if let Err(reason) = self.shadow(exec, wanted)? {
@@ -161,13 +172,60 @@ impl Alteration<'_> {
         self.added_columns().any(|column| !column.nullable && column.default.is_none())
     }
 
-    /// Returns a column for which a replica would compute other values. On MySQL, a statement cannot
-    /// carry the session's variables.
-    fn nondeterministic_column(&self, exec: &Executor) -> Option<&str> {
-        let has_unlogged = !exec.mode.is_mariadb()
-            && UNLOGGED_EXPRESSION_VARIABLES.iter().any(|it| exec.state.variable(it).is_some());
-        let unsteady = self.added_columns().find(|it| super::values::is_unsteady(&it.default));
-        unsteady.map(|it| &*it.name).or(self.computed_columns().next().filter(|_| has_unlogged))
+    /// Returns a column for which a replica would compute other values.
+    async fn nondeterministic_column(
+        &self,
+        exec: &mut Executor,
+        wanted: &SchemaChangeSpec,
+    ) -> Result<Option<&str>, Failure> {
+        if let Some(column) =
+            self.added_columns().find(|it| super::values::is_unsteady(&it.default))
+        {
+            return Ok(Some(&column.name));
+        }
+        let KeyChanges { old, new, catalog, .. } = self.changes;
+        let columns = self.session_dependent_columns(exec);
+        // An unchanged column keeps its values unless the table is rebuilt.
+        let changed =
+            columns.iter().find(|it| old.shown.column_line(it) != new.shown.column_line(it));
+        if changed.is_some() || columns.is_empty() {
+            return Ok(changed.copied());
+        }
+        let names = (&name_of(old.table), &name_of(new.table));
+        let rebuilds = dry_run::reads_all_rows(exec, catalog, names, &wanted.forward).await?;
+        Ok(rebuilds.then_some(columns[0]))
+    }
+
+    /// The columns that a rebuild computes or converts under a session variable which replicas lack.
+    fn session_dependent_columns(&self, exec: &Executor) -> Vec<&str> {
+        let new = self.changes.new;
+        let computed = self.computed_columns().filter(|name| {
+            UNLOGGED_OPERATORS.iter().any(|(variable, operator)| {
+                exec.state.variable(variable).is_some() && self.uses_operator(name, operator)
+            })
+        });
+
+        let is_time = |it: &Column| it.column_type.split('(').next() == Some("time");
+        let old_mode = exec.state.variable("old_mode");
+        let casts_to_zero_date =
+            old_mode.is_some_and(|it| it.plain_text().contains("ZERO_DATE_TIME_CAST"));
+        let converted = new.table.columns.iter().filter(|it| {
+            casts_to_zero_date
+                && !is_time(it)
+                && self.changes.predecessor(&it.name).is_some_and(|(old, _)| is_time(old))
+        });
+        computed.chain(converted.map(|it| &*it.name)).collect()
+    }
+
+    /// Whether a column has the operator, or a virtual column which it may read does.
+    fn uses_operator(&self, name: &str, operator: &str) -> bool {
+        let shown = self.changes.new.shown;
+        shown
+            .columns()
+            .filter(|it| {
+                it.name == name || (it.expression().is_some() && !it.has(&AttributeKind::Stored))
+            })
+            .any(|it| shown.column_line(&it.name).is_some_and(|line| line.contains(operator)))
     }
 
     /// The columns whose values a rebuild computes.
@@ -238,9 +296,12 @@ impl Alteration<'_> {
     ) -> Result<Result<Shadow, String>, Failure> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         let mode = exec.mode;
-        let divides = |name: &str| {
-            self.changes.new.shown.column_line(name).is_some_and(|it| it.contains(" / "))
-        };
+        let fixed_at_open = UNLOGGED_OPERATORS[..FIXED_AT_OPEN].iter();
+        for (variable, operator) in fixed_at_open.filter(|it| exec.state.variable(it.0).is_some()) {
+            if self.computed_columns().any(|name| self.uses_operator(name, operator)) {
+                return Ok(Err(format!("a column depends on the session's {variable}")));
+            }
+        }
         let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =
             self.changes.clauses.locks("SHARED") || self.changes.clauses.locks("EXCLUSIVE");
@@ -250,12 +311,6 @@ impl Alteration<'_> {
             (
                 wanted.assumes_empty.is_some(),
                 "each shard would generate its own values of a new column",
-            ),
-            // A table's expressions keep the precision of whichever session opened it.
-            (
-                exec.state.variable("div_precision_increment").is_some()
-                    && self.computed_columns().any(divides),
-                "a column depends on the session's div_precision_increment",
             ),
             (!catalog.has_all_details(), "the upgrade to cluster version 4 is not finalized"),
             (

@@ -5,6 +5,7 @@ use super::{
     change::{SchemaChangeSpec, object},
     check_database, create_table, dry_run, existing, global_index, rename,
 };
+use crate::cluster::schema_change::unlogged_settings::with_defaults;
 use crate::{
     cluster::{peers::PEER_USER, schema::full_name},
     error::{SqlError, failure::Failure},
@@ -46,7 +47,7 @@ pub(super) async fn prepared(
     catalog: &Catalog,
     ddl: &Ddl,
 ) -> Result<PreparedDdl, Failure> {
-    let sql = ddl.sql.as_slice();
+    let sql = &with_defaults(&session.exec.state, session.exec.mode, &ddl.sql)[..];
     let wanted = match &ddl.kind {
         DdlKind::CreateDatabase { name, if_not_exists } => {
             check_database(name)?;

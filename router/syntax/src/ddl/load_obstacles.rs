@@ -1,0 +1,120 @@
+//! The parts of a table's definition that can reject the table's own rows when they are loaded again.
+
+use super::{AttributeKind, Element, ElementKind, IndexKind, ShownTable};
+use crate::cursor::Sql;
+use shardline_lexer::{SqlMode, TokenKind};
+use shardline_model::sql::quote_identifier;
+
+/// An enforced `CHECK` constraint whose result depends on the session's time zone.
+#[derive(Debug)]
+pub struct ZoneDependentCheck<'a> {
+    /// Its expression.
+    pub condition: &'a str,
+    /// The columns that it reads.
+    pub columns: Vec<String>,
+}
+
+/// Virtual columns that nothing else uses. A server adds them without computing them, so their
+/// expressions may fail for older rows.
+#[derive(Debug)]
+pub struct UnusedVirtualColumns {
+    /// Their names.
+    pub names: Vec<String>,
+    /// The statement that drops them.
+    pub drop: String,
+    /// The statement that puts them back in their places.
+    pub add: String,
+}
+
+impl<'a> ShownTable<'a> {
+    /// `None` if there are none. `table` is the name for the statements.
+    pub fn unused_virtual_columns(&self, table: &str) -> Option<UnusedVirtualColumns> {
+        let virtuals = self
+            .columns()
+            .filter(|it| it.expression().is_some() && !it.has(&AttributeKind::Stored));
+        let mut names = Vec::from_iter(virtuals.map(|it| it.name.clone()));
+        for _ in 0..names.len() {
+            let rest = self.without(|it| it.column().is_some_and(|it| names.contains(&it.name)));
+            names.retain(|name| !rest[self.name.span.end..].contains(&quote_identifier(name)));
+        }
+
+        let (mut drops, mut adds) = (Vec::new(), Vec::new());
+        let mut place = "FIRST".to_owned();
+        for column in self.columns() {
+            let name = quote_identifier(&column.name);
+            if names.contains(&column.name) {
+                drops.push(format!("DROP COLUMN {name}"));
+                adds.push(format!("ADD COLUMN {} {place}", self.column_line(&column.name)?));
+            }
+            place = format!("AFTER {name}");
+        }
+        let [drop, add] = [drops, adds].map(|it| format!("ALTER TABLE {table} {}", it.join(", ")));
+        (!names.is_empty() && self.is_plain_innodb()).then_some(UnusedVirtualColumns {
+            names,
+            drop,
+            add,
+        })
+    }
+
+    /// Splits off the full-text indexes of a table that declares `FTS_DOC_ID`, because InnoDB then
+    /// accepts only rising ids. Returns the rest, and the statements that add them to `table`.
+    pub fn defer_fulltext_indexes(&self, table: &str) -> (String, Vec<String>) {
+        if self.columns().all(|it| it.name != "FTS_DOC_ID") {
+            return (self.text.to_owned(), Vec::new());
+        }
+        let is_fulltext =
+            |it: &Element| it.index().is_some_and(|it| it.kind == IndexKind::FullText);
+        let add = |line| format!("ALTER TABLE {table} ADD {line}");
+        (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
+    }
+
+    /// The constraints that depend on the time zone. MySQL has no way to skip them.
+    pub fn zone_dependent_checks(&self) -> Vec<ZoneDependentCheck<'a>> {
+        self.elements.iter().filter_map(|it| self.zone_dependent_check(it)).collect()
+    }
+
+    fn zone_dependent_check(&self, element: &Element) -> Option<ZoneDependentCheck<'a>> {
+        let ElementKind::Check { start, .. } = element.kind else { return None };
+        let text = &self.text[start..element.span.end];
+        let tokens = Sql::new(text.as_bytes(), SqlMode::default()).ok()?;
+        let mut cursor = tokens.cursor();
+        cursor.step();
+        let expression = cursor.group()?;
+        if self.text[start + expression.span().end..].lines().next()?.contains("NOT ENFORCED") {
+            return None;
+        }
+
+        let quoted =
+            expression.positions().filter(|at| at.kind() == Some(TokenKind::QuotedIdentifier));
+        let columns = Vec::from_iter(quoted.filter_map(|mut at| at.name()));
+        let is_timestamp = |name: &String| {
+            self.columns().any(|it| it.name == *name && it.type_name == "timestamp")
+        };
+        let only_compares_timestamps = columns.iter().all(is_timestamp)
+            && expression.positions().all(|at| {
+                at.kind() == Some(TokenKind::QuotedIdentifier)
+                    || at.is_any("AND OR NOT IS NULL BETWEEN")
+                    || at.text().iter().all(|byte| b"()<=>".contains(byte))
+            });
+        let reads_zone = columns.iter().any(is_timestamp)
+            || expression.positions().any(|at| at.is_any("FROM_UNIXTIME UNIX_TIMESTAMP"));
+        (reads_zone && !only_compares_timestamps)
+            .then(|| ZoneDependentCheck { condition: &text[expression.span()], columns })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_that_convert_a_timestamp_depend_on_the_zone() {
+        let table = ShownTable::parse(
+            "CREATE TABLE `t` (\n`a` timestamp,\n`b` timestamp,\n`n` int,\nCHECK ((`a` <= `b`)),\n\
+             CHECK (`n` > 0),\nCHECK (hour(`b`) > 1) /*!80016 NOT ENFORCED */,\nCHECK (hour(`a`) > `n`)\n)",
+        );
+        let [check] = &table.zone_dependent_checks()[..] else { panic!("not exactly one") };
+        assert_eq!(check.condition, "hour(`a`) > `n`");
+        assert_eq!(check.columns, ["a", "n"]);
+    }
+}

@@ -1,0 +1,46 @@
+//! A replica is erased only once the one that was rebuilt before it has caught up.
+
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn two_broken_replicas_are_never_both_incomplete() -> Result<()> {
+        let cluster =
+            UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"])
+            .await?;
+        // A replay of the binlog spends three seconds here.
+        let slow = ["SET binlog_format = STATEMENT", "INSERT INTO d.t VALUES (SLEEP(3))"];
+        sql::run(&mut cluster.connect_shard("s1").await?, &slow).await?;
+        let ids = async |name: &str| {
+            let query = "SELECT GROUP_CONCAT(id ORDER BY id) FROM d.t";
+            sql::value(&mut cluster.connect_shard(name).await?, query).await
+        };
+        for name in ["s1-r1", "s1-r2"] {
+            wait::until("the row", HANG, async || {
+                ensure!(ids(name).await? == "0");
+                Ok(())
+            })
+            .await?;
+            let unlogged = ["SET sql_log_bin = 0", "INSERT INTO d.t VALUES (1), (9)"];
+            sql::run(&mut cluster.connect_shard(name).await?, &unlogged).await?;
+        }
+
+        sql::run(&mut client, &["INSERT INTO d.t VALUES (1)"]).await?;
+        wait::until("both are rebuilt", HANG, async || {
+            let mut seen = Vec::new();
+            // One may catch up, and the other be erased, between two reads.
+            for name in ["s1-r1", "s1-r2", "s1-r1"] {
+                seen.push(ids(name).await.unwrap_or_default());
+            }
+            assert!(seen.iter().any(|it| it.starts_with('0')), "no replica has the first row");
+            ensure!(seen == ["0,1"; 3], "{seen:?}");
+            Ok(())
+        })
+        .await
+    }
+}
