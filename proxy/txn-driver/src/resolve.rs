@@ -132,13 +132,14 @@ impl Recovery {
     /// Scans a shard once and returns the transactions to resolve.
     async fn scan(&self, shard: ShardId) -> Result<Vec<Xid>, ControlError> {
         fault::point("resolve.scan", shard).await?;
+        let scanned = Instant::now();
         let rows = self.control.query(shard, &sql::scan()).await?.rows;
         self.branch_resolver.logs.sample(shard).await?;
         let all = rows.len() < SCAN_ROWS_MAX;
         let found: Vec<(InDoubtTxn, u64)> = rows.iter().filter_map(|row| in_doubt(row)).collect();
         let there: BTreeSet<Xid> = found.iter().map(|(in_doubt, _)| in_doubt.xid).collect();
         if all {
-            self.branch_resolver.stuck.retain(shard, &there);
+            self.branch_resolver.stuck.retain(shard, &there, scanned);
         }
         let mut seen = self.seen.lock();
         for (in_doubt, anchor_thread) in found {

@@ -6,6 +6,7 @@
 use parking_lot::Mutex;
 use shardline_binlog::undo::RowReport;
 use shardline_model::id::ShardId;
+use shardline_txn::recovery::SCAN_AGE;
 use shardline_txn::{sql::TxnParticipants, xid::Xid};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -162,9 +163,12 @@ impl StuckBranches {
         self.known.lock().remove(&(xid, shard));
     }
 
-    /// Removes the shard's entries whose xid is not in `there`.
-    pub(super) fn retain(&self, shard: ShardId, there: &BTreeSet<Xid>) {
-        self.known.lock().retain(|(xid, on), _| *on != shard || there.contains(xid));
+    /// Removes the shard's entries whose xid is not in `there`, the result of a scan that began at
+    /// `scanned`. A scan omits the branches that are younger than [`SCAN_AGE`].
+    pub(super) fn retain(&self, shard: ShardId, there: &BTreeSet<Xid>, scanned: Instant) {
+        self.known.lock().retain(|(xid, on), (_, tried)| {
+            *on != shard || there.contains(xid) || scanned < *tried + SCAN_AGE
+        });
     }
 
     /// Looks up a stuck branch.
@@ -203,11 +207,14 @@ mod tests {
                 TxnParticipants { xid: xid(counter), anchor: ShardId(1), branches: &branches };
             stuck.add(names, ShardId(2), "a reason".into(), 3, Vec::new())
         };
+        let early = Instant::now();
         assert!(add(1) && add(2) && !add(1));
         assert!(stuck.is_fresh(xid(1), ShardId(2)) && !stuck.is_fresh(xid(1), ShardId(3)));
         assert_eq!(stuck.rows(), 6);
-        stuck.retain(ShardId(3), &BTreeSet::new());
-        stuck.retain(ShardId(2), &[xid(2)].into());
+        stuck.retain(ShardId(2), &BTreeSet::new(), early);
+        let late = Instant::now() + SCAN_AGE;
+        stuck.retain(ShardId(3), &BTreeSet::new(), late);
+        stuck.retain(ShardId(2), &[xid(2)].into(), late);
         assert!(stuck.get(xid(1), ShardId(2)).is_none());
         assert_eq!(stuck.all().len(), 1);
     }
