@@ -1,5 +1,8 @@
-//! Turns `innodb_strict_mode` off while a server is a replica. The binary log does not say that a
-//! session had, so the replica would stop at a table that its primary has accepted.
+//! The global variables that a replica's applier needs.
+//!
+//! `innodb_strict_mode` is off until promotion: the binary log does not say that a session had turned it
+//! off, so the replica would stop at a table that its primary has accepted. Row images are full, because
+//! a compensation reads them after a failover.
 
 use crate::{claim::Claim, member::MemberError};
 
@@ -8,10 +11,10 @@ use crate::{claim::Claim, member::MemberError};
 const MARKER: &str = "SET innodb_strict_mode = 0;";
 
 impl Claim {
-    pub(super) async fn lift_strict_mode(&mut self) -> Result<(), MemberError> {
+    pub(super) async fn configure_applier(&mut self) -> Result<(), MemberError> {
         self.execute_translated(&format!(
             "SET GLOBAL init_slave = CONCAT(IF(@@global.innodb_strict_mode, '{MARKER}', ''), \
-             IFNULL(@@init_slave, '')), GLOBAL innodb_strict_mode = 0"
+             IFNULL(@@init_slave, '')), GLOBAL innodb_strict_mode = 0, GLOBAL binlog_row_image = 'FULL'"
         ))
         .await
     }

@@ -303,7 +303,7 @@ impl Claim {
             );
         }
         self.set_acknowledges(acknowledges).await?;
-        self.lift_strict_mode().await?;
+        self.configure_applier().await?;
         let dialect = self.dialect;
         let own = match dialect {
             Dialect::Mariadb => {

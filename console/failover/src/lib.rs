@@ -20,6 +20,7 @@ pub mod group;
 mod simulation;
 
 mod acknowledge;
+mod applier_settings;
 pub mod claim;
 mod commands;
 mod generation;
@@ -27,9 +28,9 @@ mod log_events;
 pub mod member;
 mod outage;
 mod relay_log;
-mod strict_mode;
 
 pub mod data_marks;
+mod expiry;
 mod failover;
 pub mod forced;
 pub mod provision;
@@ -81,8 +82,6 @@ const RENEWED_MS: u64 = 4_000;
 const DISTANT: &str = "distant-replicas";
 /// Attempts to change a shard's record while other processes change it too.
 const RECORD_ATTEMPTS: u32 = 5;
-/// Interval between searches for saved data that has expired.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Polling interval.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -231,7 +230,13 @@ impl Supervisor {
         self.watched.lock().clear();
         let tasks = Tasks::new("supervisor", &stop);
         let mut outage = Outage::default();
-        let mut expiry_due = Instant::now();
+        let supervisor = self.clone();
+        tasks.spawn_restarting("saved data", move |stop| {
+            let work = supervisor.clone().expire_saved_data();
+            async move {
+                stop.or(work).await;
+            }
+        });
         loop {
             let asked = Instant::now();
             let status = self.status().await.ok().filter(|status| status.confirmed);
@@ -250,10 +255,6 @@ impl Supervisor {
             self.follow_shards(&tasks);
             if part == SupervisorRole::Leader {
                 self.drop_unused_records().await;
-            }
-            if let Some(saved) = self.saved.get().filter(|_| asked >= expiry_due).cloned() {
-                expiry_due = asked + EXPIRY_INTERVAL;
-                tokio::task::spawn_blocking(move || saved.expire(shardline_base::unix_s()));
             }
             if stop.or(tokio::time::sleep(LEAD_PAUSE)).await.is_none() {
                 break;

@@ -51,7 +51,7 @@ impl Claim {
         }
         // After a restart, the SQL thread's own commits would wait for a replica.
         self.step_down().await?;
-        self.lift_strict_mode().await?;
+        self.configure_applier().await?;
         match self.dialect {
             Dialect::Mariadb if must_replay => self.replay_relay_log().await?,
             Dialect::Mysql if status.is_delaying() => self.replay_without_delay().await?,

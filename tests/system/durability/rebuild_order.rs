@@ -1,14 +1,17 @@
-//! A replica is erased only once the one that was rebuilt before it has caught up.
+//! A replica is erased only once the one that was rebuilt before it has caught up, and its saved
+//! data directory is a way back.
 
-use anyhow::{Result, ensure};
+use crate::operations::ends_with;
+use anyhow::{Context, Result, ensure};
 use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+use std::fs;
 
 mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn two_broken_replicas_are_never_both_incomplete() -> Result<()> {
-        let cluster =
+        let mut cluster =
             UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;
         sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"])
@@ -39,6 +42,34 @@ mod slow {
             }
             assert!(seen.iter().any(|it| it.starts_with('0')), "no replica has the first row");
             ensure!(seen == ["0,1"; 3], "{seen:?}");
+            Ok(())
+        })
+        .await?;
+
+        cluster.stop().await?;
+        let root = cluster.dir().to_owned();
+        let mut entries =
+            Vec::from_iter(fs::read_dir(root.join("saved"))?.flatten().map(|it| it.path()));
+        entries.sort();
+        for name in ["s1", "s1-r1", "s1-r2"] {
+            fs::remove_dir_all(root.join(format!("shards/{name}/data")))?;
+        }
+        fs::rename(
+            entries.first().context("nothing was saved")?.join("data"),
+            root.join("shards/s1-r1/data"),
+        )?;
+        let expired = root.join("saved/s1.saved-at-1");
+        fs::create_dir(&expired)?;
+        cluster.restart(&[]).await?;
+        let force = ["shard", "switchover", "s1", "--force", "--yes", "--to", "s1-r1"];
+        ensure!(ends_with(&cluster, 5, &force).await?.contains("Duplicate entry"));
+        ensure!(expired.exists());
+        let repair = ["SET sql_log_bin = 0", "DELETE FROM d.t WHERE id > 0"];
+        sql::run(&mut cluster.connect_shard("s1-r1").await?, &repair).await?;
+        ends_with(&cluster, 0, &force).await?;
+        wait::until("the shard serves", HANG, async || {
+            let rows = sql::rows(&mut cluster.connect().await?, "SELECT id FROM d.t").await?;
+            ensure!(rows.concat() == ["0", "1"] && !expired.exists(), "{rows:?}");
             Ok(())
         })
         .await

@@ -178,6 +178,19 @@ async fn unlogged_databases_cannot_be_created() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn unlogged_columns_are_logged_by_replicas() -> Result<()> {
+    let mut group = super::lost_primary::start(&[]).await?;
+    group.server(0, 1).restart_with("--binlog-row-image=MINIMAL").await?;
+    let options = group.server(0, 1).options();
+    wait::until("full row images", HANG, async || {
+        let mut replica = sql::connect(options.clone()).await?;
+        ensure!(sql::value(&mut replica, "SELECT @@binlog_row_image").await? == "FULL");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unlogged_sources_stop_open_jobs() -> Result<()> {
     let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let jobs = [
