@@ -31,7 +31,7 @@ use shardline_model::{
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState},
     schema::SchemaChange,
 };
-use shardline_mysql::account::{Account, Endpoint, endpoint};
+use shardline_mysql::account::{Account, Admission, Endpoint, endpoint};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -72,6 +72,8 @@ pub struct Driver {
     settings: FlowSettings,
     /// Returns this process's current incarnation, or `None` while it is not serving.
     incarnation: Box<dyn Fn() -> Option<Incarnation> + Send + Sync>,
+    /// Verifies that a shard without replicas has its data. Other primaries are read-only until then.
+    gate: Arc<dyn Fn(ShardId) -> Admission + Send + Sync>,
     status: Mutex<BTreeMap<MoveId, MoveStatus>>,
     paces: Mutex<BTreeMap<JobId, Arc<JobThrottle>>>,
     /// Moves for which an operator has requested another verification.
@@ -91,6 +93,7 @@ impl Driver {
         account: Account,
         settings: FlowSettings,
         incarnation: impl Fn() -> Option<Incarnation> + Send + Sync + 'static,
+        gate: impl Fn(ShardId) -> Admission + Send + Sync + 'static,
     ) -> Arc<Self> {
         let incarnation = Box::new(incarnation);
         let (status, paces, to_verify) = (Mutex::default(), Mutex::default(), Mutex::default());
@@ -101,6 +104,7 @@ impl Driver {
             account,
             settings,
             incarnation,
+            gate: Arc::new(gate),
             status,
             paces,
             to_verify,
@@ -146,7 +150,12 @@ impl Driver {
     }
 
     fn endpoint(&self, address: &ServerAddress) -> Endpoint {
-        endpoint(address, &self.account)
+        let mut endpoint = endpoint(address, &self.account);
+        if let Some(shard) = self.meta.catalog().shards.values().find(|it| it.primary == *address) {
+            let (gate, id) = (self.gate.clone(), shard.id);
+            endpoint.gate = Some(Arc::new(move || gate(id)));
+        }
+        endpoint
     }
 
     /// Returns the endpoint of every shard's primary.

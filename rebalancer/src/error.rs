@@ -91,7 +91,8 @@ pub enum MoveError {
     /// The binlog was purged before it was read.
     #[error(
         "binlog position {position} on the {side} was purged before it could be read ({reason}); \
-         cancel the move, increase binlog_expire_logs_seconds, then start it again"
+         if the shard has lost data instead, see `shardline shard journal`; otherwise cancel the move, \
+         increase binlog_expire_logs_seconds, then start it again"
     )]
     Purged {
         /// The server whose binlog was purged.

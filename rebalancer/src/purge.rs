@@ -1,6 +1,7 @@
 //! Deletes the moving rows from one server in small chunks: from the source after a move finishes,
 //! or from the target after it is cancelled. Its transactions are tagged as the move's own, so that
-//! no change stream replicates them.
+//! no change stream replicates them. Each commits only while the other server serves: once that has
+//! failed, these rows may be the last copy.
 
 use crate::{
     error::{MoveError, Side},
@@ -33,6 +34,7 @@ pub(crate) async fn purge(
     gone: &AtomicU64,
 ) -> Result<(), MoveError> {
     let mut session = Session::open(side, endpoint(spec, side), WRITING).await?;
+    let mut owner = Session::open(side.other(), endpoint(spec, side.other()), WRITING).await?;
     state::create_tables(&mut session).await?;
     session.one(WHAT, &names.begin_purge()).await?;
     LockRetry::begin(&mut session).await?;
@@ -40,7 +42,7 @@ pub(crate) async fn purge(
         let mut chunker = Chunker::new(&table.rows, Vec::new());
         while let Some(range) = chunker.next(&mut session, ROWS).await? {
             let begun = std::time::Instant::now();
-            let rows = purge_chunk(&mut session, names, &table, &range).await?;
+            let rows = purge_chunk(&mut session, &mut owner, names, &table, &range).await?;
             gone.fetch_add(rows, Ordering::Relaxed);
             fault::point("purge.piece").await?;
             if rows > 0 {
@@ -53,6 +55,7 @@ pub(crate) async fn purge(
 
 async fn purge_chunk(
     session: &mut Session,
+    owner: &mut Session,
     names: &FlowStateSql,
     table: &Table,
     range: &KeyRange,
@@ -61,7 +64,7 @@ async fn purge_chunk(
     let packet = format!("BEGIN; {}; {delete}", names.step_purge());
     let mut turn = LockRetry::default();
     loop {
-        match transaction(session, names, &packet).await {
+        match transaction(session, owner, names, &packet).await {
             Ok(gone) => {
                 turn.done(session).await?;
                 return Ok(gone);
@@ -73,6 +76,7 @@ async fn purge_chunk(
 
 async fn transaction(
     session: &mut Session,
+    owner: &mut Session,
     names: &FlowStateSql,
     packet: &str,
 ) -> Result<u64, MoveError> {
@@ -80,6 +84,7 @@ async fn transaction(
     if answers.get(1).is_none_or(|answer| answer.affected != 1) {
         return Err(MoveError::NotOwner { id: names.id.clone() });
     }
+    owner.require_writable().await?;
     session.one(WHAT, "COMMIT").await?;
     Ok(answers.get(2).map_or(0, |answer| answer.affected))
 }

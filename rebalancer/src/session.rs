@@ -69,6 +69,11 @@ impl Session {
             // Nor need its table pass the strict checks of a new one.
             self.one(SETTINGS, "SET check_constraint_checks = 0, innodb_strict_mode = 0").await?;
         }
+        self.require_writable().await
+    }
+
+    /// Fails if the server is read-only, or has restarted since the session was opened.
+    pub(crate) async fn require_writable(&mut self) -> Result<(), MoveError> {
         let read_only = self.one(SETTINGS, "SELECT @@global.read_only").await?.text(0);
         match read_only.as_deref() {
             Some(value) if !shardline_wire::variable::is_on(value) => Ok(()),

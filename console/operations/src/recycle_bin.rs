@@ -197,7 +197,9 @@ impl Operations {
         let name = self.recycled(id)?.sql_name();
         self.control.propose(Change::Recycle(Requires, RecycleChange::Purge(id))).await?;
         for shard in self.control.catalog().shards.values() {
-            let mut server = self.control.server(&shard.name, &shard.primary).await?;
+            let mut server =
+                shardline_admin::server::Server::connect_primary(shard, &self.control.account)
+                    .await?;
             server.texts(&format!("DROP TABLE IF EXISTS {name}")).await?;
         }
         self.control.propose(Change::Recycle(Requires, RecycleChange::Forget(id))).await.map(drop)

@@ -280,7 +280,9 @@ pub async fn start_proxy(
                 format!("cannot start the proxy on {listen}: {}", chain(&error)),
             )
         })?;
-    let driver = Driver::new(jobs, account, FlowSettings::default(), proxy.incarnation());
+    let gate = supervisor.clone();
+    let admit = move |shard| shardline_backend::gate::ServerGate::admit(gate.clone(), shard);
+    let driver = Driver::new(jobs, account, FlowSettings::default(), proxy.incarnation(), admit);
     operations.set_driver(driver.clone());
     operations.set_proxy_handle(proxy.inside());
     supervisor.set_incarnation(proxy.incarnation());

@@ -5,7 +5,7 @@ use shardline_wire::{
     client::{Address, ClientTls, ConnectOptions},
     tls::Roots,
 };
-use std::path::Path;
+use std::{path::Path, pin::Pin, sync::Arc};
 
 /// The database account used to move rows.
 #[derive(Clone)]
@@ -38,12 +38,23 @@ pub fn endpoint(address: &ServerAddress, account: &Account) -> Endpoint {
         let server_name = address.host.clone();
         options.tls = Some(ClientTls { config: roots.config.clone(), server_name });
     }
-    Endpoint { options }
+    Endpoint { options, gate: None }
 }
 
+/// The verdict on a server process; an error says why it must not be used.
+pub type Admission = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+
 /// The connection options for a server.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Endpoint {
     /// Address and account.
     pub options: ConnectOptions,
+    /// Checks the server once a control connection is open. It may have restarted with less data.
+    pub gate: Option<Arc<dyn Fn() -> Admission + Send + Sync>>,
+}
+
+impl std::fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Endpoint").field("options", &self.options).finish_non_exhaustive()
+    }
 }

@@ -115,6 +115,9 @@ impl Connection {
             .union(Capabilities::FOUND_ROWS)
             .union(Capabilities::BULK_OPERATIONS);
         let backend = client::connect(&options).await.map_err(connection_error)?;
+        if let Some(gate) = &endpoint.gate {
+            gate().await.map_err(Error::Lost)?;
+        }
         let mut connection = Self { backend, timeout: PACKET_MAX };
         if !session_defaults::is_proxy(connection.version()) {
             connection.one(&session_defaults::internal_session()).await?;

@@ -13,6 +13,7 @@ mod destructive_alters;
 mod dry_runs;
 pub(crate) mod exact_moves;
 mod expression_settings;
+mod fenced_owner;
 mod first_rows;
 mod generated_columns;
 mod hidden_tables;

@@ -100,5 +100,5 @@ pub(crate) fn endpoint(server: &Server) -> Endpoint {
     let address = Address::Unix(server.socket().clone());
     let mut options = ConnectOptions::new(address, account.user);
     options.password = account.password;
-    Endpoint { options }
+    Endpoint { options, gate: None }
 }

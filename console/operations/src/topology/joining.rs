@@ -85,6 +85,7 @@ impl Topology {
             return self.shard(&request.name).await;
         };
         let mut from = self.control.server(&source.name, &source.primary).await?;
+        self.require_intact(&source).await?;
         if !joining {
             self.refuse_known_server(&catalog, &primary)?;
             self.refuse_same_server(&catalog, &mut target).await?;

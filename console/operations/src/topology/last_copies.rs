@@ -1,6 +1,6 @@
 //! Refuses to remove a drained shard that has the only copy of something that a drain does not
-//! move: rows in the recycle bin, unregistered tables, misplaced rows, or the decision of an
-//! in-doubt transaction.
+//! move: rows in the recycle bin, unregistered tables, misplaced rows, the decision of an
+//! in-doubt transaction, or broadcast rows and definitions that another shard has lost.
 
 use super::Topology;
 use crate::control::schema_copy::NOT_OURS;
@@ -12,7 +12,8 @@ use shardline_model::{
     recycle::RecycledTable,
     sql::quote_qualified,
 };
-use std::time::Duration;
+use shardline_repair::lost_commits::Stage;
+use std::time::{Duration, Instant};
 
 /// Maximum number of names in an error.
 const NAMES_MAX: usize = 10;
@@ -40,6 +41,26 @@ fn needs(entry: &RecycledTable, shard: ShardId, catalog: &Catalog) -> bool {
 }
 
 impl Topology {
+    /// Fails unless a shard's primary is verified, and repaired after any loss.
+    pub(super) async fn require_intact(&self, shard: &Shard) -> Result<(), OperationError> {
+        let verify = async {
+            Server::connect_primary(shard, &self.control.account).await?;
+            Ok::<_, OperationError>(
+                self.supervisor()?.admit_connection(shard.id, Instant::now()).await?,
+            )
+        };
+        let reason = match verify.await {
+            Err(error) => error.message,
+            Ok(()) if Stage::Rows.is_pending(&self.control.catalog(), shard.id) => {
+                "its repair has not finished".to_owned()
+            }
+            Ok(()) => return Ok(()),
+        };
+        let message = format!("shard {} may lack data: {reason}", shard.name);
+        Err(OperationError::precondition("last_copy", message)
+            .hint("retry when it serves; see `shardline shard journal`"))
+    }
+
     /// Returns false if the shard's server could not be checked.
     pub(super) async fn refuse_last_copies(
         &self,
@@ -73,6 +94,9 @@ impl Topology {
         for other in catalog.shards.values() {
             if !catalog.is_joining(other.id) {
                 let mut server = self.control.server(&other.name, &other.primary).await?;
+                if other.id != shard.id && !catalog.is_compute_node(other.id) {
+                    self.require_intact(other).await?;
+                }
                 let xids = anchored_on(shard.id, &mut server).await?;
                 let hint = "retry when they are resolved: shardline txn list";
                 refuse(shard, "the decisions of these unfinished transactions", &xids, hint)?;

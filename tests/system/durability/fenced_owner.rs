@@ -1,0 +1,94 @@
+//! No copy is erased, and none is made, on the word of a shard that has lost data.
+
+use super::standalone::{run, wait_until_recorded};
+use anyhow::{Context, Result, ensure};
+use mysql_async::prelude::Queryable;
+use shardline_tests::{Cluster, ClusterConfig, Server, sql, timing::HANG, wait};
+
+async fn start() -> Result<Cluster> {
+    Cluster::start(ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_purge_stops_when_the_owner_is_lost() -> Result<()> {
+    let mut cluster = start().await?;
+    let api = cluster.serve_api(0).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (10) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+        "INSERT INTO d.t VALUES (1), (2), (3)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    cluster.shards[1].take_image()?;
+    run(&api, 0, "rebalance start --table d.t --range 0..10 --to s2 --yes").await?;
+    let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
+    run(&api, 0, &format!("rebalance pause {job}")).await?;
+    wait_until_recorded(&cluster, 1).await?;
+
+    let mut source = cluster.shards[0].connect().await?;
+    sql::run(&mut source, &["BEGIN", "SELECT id FROM d.t FOR UPDATE"]).await?;
+    let deletes = async || {
+        let status = "SHOW GLOBAL STATUS LIKE 'Com_delete'";
+        sql::rows(&mut cluster.shards[0].connect().await?, status).await
+    };
+    let before = deletes().await?;
+    run(&api, 0, &format!("rebalance finish {job} --yes --no-wait")).await?;
+    wait::until("the purge has begun", HANG, async || {
+        ensure!(deletes().await? != before);
+        Ok(())
+    })
+    .await?;
+    cluster.shards[1].restore_image().await?;
+    sql::run(&mut source, &["COMMIT"]).await?;
+    cluster.shards[1].restart().await?;
+    wait::until("the fence", HANG, async || {
+        ensure!(run(&api, 0, "shard journal").await?.contains("is fenced"));
+        Ok(())
+    })
+    .await?;
+    ensure!(sql::value(&mut source, "SELECT COUNT(*) FROM d.t FOR UPDATE").await? == "3");
+
+    run(&api, 0, "shard switchover s2 --force --yes").await?;
+    let script = wait::until("the copies are saved", HANG, async || {
+        let journal = run(&api, 0, "shard journal -o json").await?;
+        let path = journal.split([' ', '"']).find(|word| word.ends_with("moved-rows.sql"));
+        Ok(std::fs::read(path.context("no file")?)?)
+    })
+    .await?;
+    let mut owner = cluster.shards[1].connect().await?;
+    owner.query_drop(script).await?;
+    ensure!(sql::value(&mut owner, "SELECT COUNT(*) FROM d.t").await? == "3");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards_are_neither_added_nor_removed() -> Result<()> {
+    let mut cluster = start().await?;
+    let api = cluster.serve_api(0).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(
+        &mut client,
+        &["CREATE DATABASE d", "CREATE TABLE d.b (id INT PRIMARY KEY) BROADCAST"],
+    )
+    .await?;
+    run(&api, 0, "shard drain s2 --until finished --yes").await?;
+    cluster.shards[0].take_image()?;
+    sql::run(&mut client, &["INSERT INTO d.b VALUES (7)"]).await?;
+    super::data_check::wait_until_forgotten(&cluster).await?;
+    wait_until_recorded(&cluster, 0).await?;
+    cluster.shards[0].restore_image().await?;
+    cluster.shards[0].restart().await?;
+
+    let server = Server::start_in_group(Default::default(), 19).await?;
+    for command in
+        ["shard remove s2 --yes", &format!("shard add s3 --primary 127.0.0.1:{}", server.port())]
+    {
+        ensure!(run(&api, 5, command).await?.contains("s1 may lack data"), "{command}");
+    }
+    run(&api, 0, "shard switchover s1 --force --yes").await?;
+    wait::until("the removal", HANG, || run(&api, 0, "shard remove s2 --yes")).await?;
+    ensure!(sql::value(&mut cluster.connect(0).await?, "SELECT id FROM d.b").await? == "7");
+    Ok(())
+}
