@@ -117,7 +117,7 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
             "leave it unchanged",
         ));
     }
-    if BINLOG_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(last)) {
+    if is_binlog_variable(last) {
         return Err(Refusal::not_supported(
             format!(
                 "cannot set {last}: distributed transactions and replicas need complete binlogs"
@@ -126,6 +126,10 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
         ));
     }
     Ok(())
+}
+
+pub(crate) fn is_binlog_variable(name: &str) -> bool {
+    BINLOG_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(name))
 }
 
 /// ER_UNKNOWN_SYSTEM_VARIABLE.

@@ -3,6 +3,7 @@
 //! on tokens, because sqlparser supports too few of them.
 
 pub(crate) mod account;
+mod administrative;
 mod body_assignments;
 mod lock;
 mod maintain;

@@ -2,7 +2,10 @@
 //! they change a pooled connection instead of the client's session.
 
 use super::routine::COMPOUND;
-use crate::lexer::{TokenKind, Tokens};
+use crate::{
+    lexer::{TokenKind, Tokens},
+    reserved,
+};
 
 /// The statements that have a SET clause.
 const WITH_SET_CLAUSE: [&str; 5] = ["UPDATE", "INSERT", "REPLACE", "SIGNAL", "RESIGNAL"];
@@ -46,11 +49,13 @@ pub(super) fn is_evaluation_setting(name: &str) -> bool {
 }
 
 /// The system variables that the tokens from index `from`, a body after any parameters, leave set.
-/// Other forms of SET appear with their first word, such as `names`.
+/// Other forms of SET appear with their first word, such as `names`. The variables of SET STATEMENT count
+/// unless they only affect evaluation.
 pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec<String> {
     let mut assigned = Vec::new();
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);
+    let assigns = |at: usize| matches!(tokens.text(at), b"=" | b":=");
     let name = |at: usize| {
         String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_lowercase()
     };
@@ -68,6 +73,8 @@ pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec
         let before = at.wrapping_sub(1);
         if tokens.kind(at) == Some(TokenKind::Semicolon) {
             has_set_clause = false;
+        } else if tokens.kind(before) == Some(TokenKind::Dot) {
+            // It is a name, whatever the word.
         } else if is(at, &WITH_SET_CLAUSE) && !opens(at + 1) && !is(before, &["FOR"]) {
             has_set_clause = true;
         } else if is(at, &["BEGIN"]) {
@@ -78,10 +85,17 @@ pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec
         {
             locals.truncate(blocks.pop().unwrap_or(usize::MAX));
         } else if is(at, &["DECLARE"]) {
-            locals.extend(list_items(tokens, at + 1).into_iter().map(name));
+            if !is(at + 2, &["CONDITION", "CURSOR", "HANDLER"]) {
+                locals.extend(list_items(tokens, at + 1).into_iter().map(name));
+            }
+        } else if is(at, &["SET"]) && is(at + 1, &["STATEMENT"]) && !assigns(at + 2) {
+            let is_harmless = |it: &String| is_evaluation_setting(it) || it == "max_statement_time";
+            assigned.extend(
+                list_items(tokens, at + 2).into_iter().map(name).filter(|it| !is_harmless(it)),
+            );
         } else if is(at, &["SET"])
             && !(has_set_clause || opens(at + 1))
-            && !(is(before, &["CHARACTER", "CHAR"]) || is(at + 1, &["STATEMENT"]))
+            && !is(before, &["CHARACTER", "CHAR"])
         {
             let variable = |at: usize| {
                 let name = name(at + usize::from(is(at, &["SESSION", "LOCAL"])));
@@ -90,7 +104,11 @@ pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec
             let is_system = |&at: &usize| match tokens.kind(at) {
                 Some(TokenKind::SystemVariable) => true,
                 Some(TokenKind::Word | TokenKind::QuotedIdentifier) => {
-                    tokens.kind(at + 1) != Some(TokenKind::Dot) && !locals.contains(&name(at))
+                    // A trigger is privileged on a shard, so it gets no benefit of a doubt about scopes.
+                    let is_local = locals.contains(&name(at))
+                        && assigns(at + 1)
+                        && (opens(from) || !reserved::is_binlog_variable(&name(at)));
+                    tokens.kind(at + 1) != Some(TokenKind::Dot) && !is_local
                 }
                 _ => false,
             };
@@ -101,7 +119,7 @@ pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec
     assigned
 }
 
-/// Returns the first token of each item of a list that ends at `;` or a closing parenthesis.
+/// Returns the first token of each item of a list that ends at `;`, FOR or a closing parenthesis.
 fn list_items(tokens: &Tokens<'_>, first: usize) -> Vec<usize> {
     let (mut items, mut depth) = (vec![first], 0_usize);
     for at in first..tokens.len() {
@@ -110,6 +128,12 @@ fn list_items(tokens: &Tokens<'_>, first: usize) -> Vec<usize> {
             Some(TokenKind::RightParen) if depth > 0 => depth -= 1,
             Some(TokenKind::RightParen | TokenKind::Semicolon) => break,
             Some(TokenKind::Comma) if depth == 0 => items.push(at + 1),
+            _ if depth == 0
+                && tokens.is_keyword(at, "FOR")
+                && tokens.kind(at - 1) != Some(TokenKind::Dot) =>
+            {
+                break;
+            }
             _ => {}
         }
     }
@@ -133,6 +157,12 @@ mod tests {
             "SET SESSION sql_select_limit = 1",
             "SET NEW.a = IF(1, 2, 3), @@session.timestamp = 1",
             "SET NAMES latin1",
+            "SET STATEMENT time_zone = 'UTC', server_id = 3 FOR INSERT t VALUES (1)",
+            "BEGIN DECLARE global INT; SET GLOBAL sync_binlog = 0; END",
+            "BEGIN DECLARE statement INT; SET statement = 1, timestamp = 1; END",
+            "BEGIN DECLARE c CURSOR FOR SELECT 1, timestamp FROM t; SET timestamp = 1; END",
+            "BEGIN BEGIN DECLARE server_id, begin INT; END; SET server_id = 3; END",
+            "IF NEW.update THEN SET timestamp = 1; END IF",
             "BEGIN BEGIN DECLARE time_zone INT; END; SET time_zone = 'UTC'; END",
             "(a INT) RETURNS INT BEGIN UPDATE t SET b = 1; SET a = 1, `time_zone` = 'UTC'; END",
             "IF (SELECT REPLACE(a, 1, 2) FROM t FOR UPDATE) THEN SET timestamp = 1; END IF",

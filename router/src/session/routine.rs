@@ -2,6 +2,7 @@
 //! catalog records what each one reads. Servers only store procedures; sessions run them.
 
 use super::{
+    administrative::is_administrative,
     body_assignments::{assigned_system_variables, is_evaluation_setting},
     trigger,
 };
@@ -267,7 +268,7 @@ impl SideEffects {
                 || (is(at, &["LOCK", "INSERT", "REPLACE", "DELETE"]) && !is_call(at))
         };
         let needs_proxy = |at: usize| match is_call(at) {
-            _ if is(at, &["CURRENT_USER", "CURRENT_ROLE"]) => true,
+            _ if is(at, &["CURRENT_USER", "CURRENT_ROLE"]) || is_administrative(tokens, at) => true,
             true => {
                 is(at, &["MATCH", "NEXTVAL", "LASTVAL", "SETVAL", "LOAD_FILE"])
                     || functions::is_of_session(tokens.text(at))

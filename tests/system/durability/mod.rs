@@ -1,6 +1,7 @@
 //! No acknowledged commit and no last copy is lost: see `docs/internals/durability.md`.
 
 mod accepted_loss;
+mod administrative_programs;
 mod archive;
 mod archived_triggers;
 mod backup_conflicts;
