@@ -113,8 +113,11 @@ impl<'a> LocalTxnAssembler<'a> {
             let catalog = self.meta.catalog();
             let table = catalog.table(&rows.table().database, &rows.table().table);
             let columns = table.iter().flat_map(|it| it.columns.iter().enumerate());
-            let generated =
-                Vec::from_iter(columns.filter(|(_, it)| it.generated).map(|(at, _)| at));
+            // Hash and functional indexes add hidden columns at the end.
+            let hidden = table.map_or(0..0, |it| it.columns.len()..rows.table().columns.len());
+            let generated = Vec::from_iter(
+                columns.filter(|(_, it)| it.generated).map(|(at, _)| at).chain(hidden),
+            );
             changes.add(rows, &generated);
         }
         Some(AuditedLocalTxn { notes: open.notes, changes })
