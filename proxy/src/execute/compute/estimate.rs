@@ -25,7 +25,16 @@ impl Executor {
                 let is_near = order.scan(place).parts.iter().any(|part| part.shard == near)
                     || plan.fetches[place.0].whole == FullCopyLocation::Everywhere;
                 let shard = if is_near { near } else { part.shard };
-                rows = self.estimate_on(shard, &part.sql).await?;
+                rows = match self.estimate_on(shard, &part.sql).await {
+                    // A lost compute node is replaced when it is used.
+                    Err(Failure::Sql(error))
+                        if error.is_unreachable_shard()
+                            && self.catalog().is_compute_node(shard) =>
+                    {
+                        None
+                    }
+                    rows => rows?,
+                };
                 // An outdated low estimate could get a large table copied; a high one is harmless.
                 let is_cached =
                     |rows: &f64| *rows >= MANY_ROWS && part.sql.len() <= CACHED_SQL_BYTES_MAX;
