@@ -43,6 +43,22 @@ impl AcceptedLoss {
     }
 }
 
+/// Stops the cluster binlog once a shard serves from an outdated disk. Its readers have rows that the
+/// cluster lacks, and their positions could be issued again.
+pub(crate) fn binlog_obstacle(catalog: &Catalog) -> Option<String> {
+    let enabled_unix_s = shardline_cdc::identity::enabled_unix_s(catalog.binlog()?.0.id);
+    let losses = catalog.records.get(ACCEPTED_LOSSES)?;
+    catalog.shards.values().find_map(|shard| {
+        let loss = AcceptedLoss::of(catalog, shard.id)?;
+        // The record precedes a switchover that may have failed.
+        let marked = lost_commits::marked(catalog).get(&shard.id).copied();
+        let is_accepted = marked.or(lost_commits::last_repaired(catalog, shard.id))? > losses.get(&shard.id.0.to_string())?.version;
+        (is_accepted && loss.is_outdated && loss.unix_s > enabled_unix_s).then(|| {
+            format!("shard {} has lost commits; disable and enable the cluster binlog, and give its readers a new dump", shard.name)
+        })
+    })
+}
+
 impl ControlPlane {
     /// Runs `switchover` unless the request is a dry run, and completes its list of losses.
     pub(crate) async fn accept_loss(

@@ -33,10 +33,11 @@ impl Premise {
 }
 
 /// Merges the binlogs while `leads` is true, until `stop`. Two mergers at once are harmless: only one
-/// of them can append.
+/// of them can append. `obstacle` says why the binlog must not continue.
 pub async fn run(
     binlog: ClusterBinlog,
     leads: impl Fn() -> bool + Send + Sync + 'static,
+    obstacle: fn(&Catalog) -> Option<String>,
     stop: Shutdown,
 ) {
     while !binlog.meta.catalog().has_binlog() {
@@ -47,7 +48,7 @@ pub async fn run(
     // On its own thread, a large transaction cannot delay this process's lease renewals.
     let merged = tokio::task::spawn_blocking(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok::<_, std::io::Error>(runtime.block_on(stop.or(supervise(&binlog, &leads))))
+        Ok::<_, std::io::Error>(runtime.block_on(stop.or(supervise(&binlog, &leads, obstacle))))
     });
     match merged.await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(Err(error)) => tracing::error!(%error, "cannot start the binlog merger"),
@@ -56,7 +57,11 @@ pub async fn run(
     }
 }
 
-async fn supervise(binlog: &ClusterBinlog, leads: &impl Fn() -> bool) {
+async fn supervise(
+    binlog: &ClusterBinlog,
+    leads: &impl Fn() -> bool,
+    obstacle: fn(&Catalog) -> Option<String>,
+) {
     let premise = || Premise::of(&binlog.meta.catalog()).filter(|_| leads());
     let mut retries = RETRIES.build();
     loop {
@@ -64,14 +69,19 @@ async fn supervise(binlog: &ClusterBinlog, leads: &impl Fn() -> bool) {
             tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
+        let reason = obstacle(&binlog.meta.catalog());
         let changed = async {
-            while premise().as_ref() == Some(&known) {
+            while premise().as_ref() == Some(&known) && obstacle(&binlog.meta.catalog()) == reason {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let work = async {
             let begun = Instant::now();
-            let Err(error) = work(binlog, known.settings).await else { return };
+            let worked = match reason.clone() {
+                Some(reason) => Err(CdcError::Unavailable(reason)),
+                None => work(binlog, known.settings).await,
+            };
+            let Err(error) = worked else { return };
             tracing::warn!(%error, "the cluster binlog is not being written; retrying");
             let (settings, _) = known.settings;
             if let Ok(mut store) = Store::open(binlog, settings.id, settings.shard).await {

@@ -15,6 +15,11 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The MariaDB replication domain. It is not 0, so that a replica's own transactions stay apart.
 pub const DOMAIN: u32 = 100;
 
+/// Returns when the binlog with this id was enabled.
+pub fn enabled_unix_s(id: u64) -> u64 {
+    (id >> 22) / 1_000
+}
+
 /// Returns the id of a new binlog: the time in milliseconds, then 22 random bits.
 pub fn new_id() -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

@@ -92,3 +92,46 @@ async fn shards_are_neither_added_nor_removed() -> Result<()> {
     ensure!(sql::value(&mut cluster.connect(0).await?, "SELECT id FROM d.b").await? == "7");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_binlog_does_not_reuse_positions() -> Result<()> {
+    let mut cluster = start().await?;
+    let api = cluster.serve_api(0).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(
+        &mut client,
+        &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1"],
+    )
+    .await?;
+    run(&api, 0, "cdc enable --shard s1").await?;
+    cluster.shards[0].take_image()?;
+    sql::run(&mut client, &["INSERT INTO d.t VALUES (1)"]).await?;
+    // The merger keeps writing, so the recorded position never equals the current one for long.
+    for _ in 0..2 {
+        let recorded = async || {
+            let catalog = cluster.catalog().await?;
+            let record = catalog.records.get("server_history").and_then(|it| it.values().next());
+            anyhow::Ok(record.map(|it| it.version))
+        };
+        let before = recorded().await?;
+        wait::until("a later position", HANG, async || {
+            ensure!(recorded().await? > before);
+            Ok(())
+        })
+        .await?;
+    }
+    cluster.shards[0].restore_image().await?;
+    cluster.shards[0].restart().await?;
+    run(&api, 0, "shard switchover s1 --force --yes").await?;
+    wait::until("the binlog stops", HANG, async || {
+        let status = shardline_tests::up::run_shardline(
+            ["cdc".into(), "status".into()].into_iter().chain(api.clone()),
+        )
+        .await?;
+        ensure!(String::from_utf8(status.stdout)?.contains("s1 has lost commits"));
+        Ok(())
+    })
+    .await?;
+    run(&api, 0, "cdc disable --yes").await?;
+    run(&api, 0, "cdc enable").await.map(drop)
+}
