@@ -104,7 +104,8 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
         &format!(
             "CREATE TABLE t (id INT PRIMARY KEY, n INT DEFAULT 0, place POINT, f FLOAT DEFAULT 0.1, \
              at TIMESTAMP NULL DEFAULT '2020-01-01 20:00', hour INT AS (HOUR(at)), \
-             day DATE AS (DATE(at)) STORED, clock VARCHAR(20) AS (CONCAT(TIME(at), 'h')) STORED) {split}"
+             day DATE AS (DATE(at)) STORED, clock VARCHAR(20) AS (CONCAT(TIME(at), 'h')) STORED \
+             /*M! , memo TEXT DEFAULT '', UNIQUE (id, memo) */) {split}"
         ),
         "CREATE TRIGGER purge_t AFTER DELETE ON other FOR EACH ROW DELETE FROM t WHERE id = OLD.id",
         "CREATE PROCEDURE remove(k INT) DELETE FROM t WHERE id = k",

@@ -90,3 +90,27 @@ async fn merge_tables_restore_and_replicas_get_the_same_defaults() -> Result<()>
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM d.whole").await? == "2");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn merge_tables_are_overwritten_and_renamed_with_their_members() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE other (id INT)",
+        "CREATE TABLE part (id INT) ENGINE=MyISAM",
+        "CREATE TABLE whole (id INT) ENGINE=MERGE UNION=(part)",
+        "INSERT INTO part VALUES (7)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let restore =
+        ["restore", "start", backup["id"].as_str().context("no id")?, "--overwrite", "--yes"];
+    ends_with(&cluster, 0, &restore).await?;
+    ensure!(sql::rows(&mut client, "SELECT id FROM whole").await? == [["7"]]);
+    let renames = ["RENAME TABLE part TO x, whole TO y", "DROP TABLE y"];
+    tokio::time::timeout(HANG, sql::run(&mut client, &renames)).await??;
+    ensure!(sql::rows(&mut client, "SELECT id FROM x").await? == [["7"]]);
+    Ok(())
+}

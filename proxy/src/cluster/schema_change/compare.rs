@@ -98,7 +98,10 @@ async fn constraints(
     }
     let mut changes = Vec::new();
     for table in after.tables().filter(|table| tables.contains(&table.id) && !table.is_view()) {
-        let text = schema::show_create(control, shard, table).await?;
+        let text = match schema::show_create(control, shard, table).await {
+            Err(error) if error.number() == Some(super::shards::WRONG_MERGE_TABLE) => continue,
+            text => text?,
+        };
         let found = ShownTable::parse(&text).constraints(&table.database);
         let (database, name) = (table.database.clone(), table.name.clone());
         changes.push(Change::ChangeDetails(

@@ -27,6 +27,8 @@ const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
 const TABLE_NOT_LOCKED: u16 = 1100;
 const NO_SUCH_TABLE: u16 = 1146;
+/// A MERGE table has lost a member.
+pub(super) const WRONG_MERGE_TABLE: u16 = 1168;
 /// With GTIDs, MySQL refuses to lock transactional and nontransactional tables in one statement.
 const MIXED_ENGINES: u16 = 1785;
 
@@ -72,7 +74,12 @@ impl Locks {
             if !names.is_empty() {
                 connection.query(LOCK_WAIT).await?;
                 match connection.query(&sql).await {
-                    Err(error) if matches!(error.number(), Some(NO_SUCH_TABLE | MIXED_ENGINES)) => {
+                    Err(error)
+                        if matches!(
+                            error.number(),
+                            Some(NO_SUCH_TABLE | MIXED_ENGINES | WRONG_MERGE_TABLE)
+                        ) =>
+                    {
                         return Ok((*shard, lock_by_engine(control, *shard, &tables).await?));
                     }
                     locked => drop(locked?),
@@ -152,7 +159,7 @@ fn write_lock((database, table): (&str, &str)) -> String {
 }
 
 /// Locks those of `tables` that exist on the shard, with one connection for each storage engine.
-/// Nothing can be using a missing table.
+/// Nothing can be using a missing table, and the lock of a MERGE table would wait for those of its members.
 async fn lock_by_engine(
     control: &Control,
     shard: ShardId,
@@ -162,7 +169,7 @@ async fn lock_by_engine(
     for (database, table) in tables {
         let sql = format!(
             "SELECT IFNULL(engine, '') FROM information_schema.tables \
-             WHERE table_schema = {} AND table_name = {}",
+             WHERE table_schema = {} AND table_name = {} AND NOT UPPER(engine) <=> 'MRG_MYISAM'",
             utf8_literal(database),
             utf8_literal(table)
         );
@@ -212,6 +219,9 @@ async fn look(
                         first_text(&rows, 1).map(|text| ShownTable::parse(&text).without_counter())
                     }
                     Err(error) if error.number().is_some_and(|one| ABSENT.contains(&one)) => None,
+                    Err(error) if error.number() == Some(WRONG_MERGE_TABLE) => {
+                        Some("MERGE".to_owned())
+                    }
                     Err(error) => return Err(error),
                 }
             }
