@@ -52,9 +52,14 @@ pub(crate) fn binlog_obstacle(catalog: &Catalog) -> Option<String> {
         let loss = AcceptedLoss::of(catalog, shard.id)?;
         // The record precedes a switchover that may have failed.
         let marked = lost_commits::marked(catalog).get(&shard.id).copied();
-        let is_accepted = marked.or(lost_commits::last_repaired(catalog, shard.id))? > losses.get(&shard.id.0.to_string())?.version;
+        let is_accepted = marked.or(lost_commits::last_repaired(catalog, shard.id))?
+            > losses.get(&shard.id.0.to_string())?.version;
         (is_accepted && loss.is_outdated && loss.unix_s > enabled_unix_s).then(|| {
-            format!("shard {} has lost commits; disable and enable the cluster binlog, and give its readers a new dump", shard.name)
+            format!(
+                "shard {} has lost commits; disable and enable the cluster binlog, \
+                 and give its readers a new dump",
+                shard.name
+            )
         })
     })
 }

@@ -185,7 +185,9 @@ async fn load_tables(
     let unused = Vec::from_iter(entries.iter().filter_map(|it| {
         it.definition().unused_virtual_columns(&quote_qualified(&it.database, &it.name))
     }));
-    if loaded.as_ref().is_err_and(|it| it.message.contains(DATA_EXCEPTION)) && !unused.is_empty() {
+    let reloads =
+        loaded.as_ref().is_err_and(|it| it.message.contains(DATA_EXCEPTION)) && !unused.is_empty();
+    if reloads {
         // A later restore must not resume with these tables.
         Checkpoint::remove(target, &kept.manifest.id).await;
         for columns in unused {
@@ -214,11 +216,15 @@ async fn load_tables(
     for entry in entries.iter().filter(|it| it.definition().is_sequence) {
         counters::define_sequence(target, &entry.database, &entry.name).await?;
     }
-    if is_resumed {
+    // Both have ignored errors.
+    if is_resumed || reloads {
         let tables = entries.iter().filter(|it| has_own_rows(it)).cloned().collect();
         let loaded = Manifest { format: kept.manifest.format, tables, ..Manifest::default() };
         if let Some(difference) = compare(&loaded, target, workers, progress).await?.pop() {
-            return Err(OperationError::failed(NOT_RESUMABLE, difference));
+            return Err(OperationError::failed(
+                if is_resumed { NOT_RESUMABLE } else { "rows" },
+                difference,
+            ));
         }
     }
     progress.begin("counting rows", kept.manifest.rows());

@@ -41,7 +41,7 @@ pub(super) async fn dump_table(
     };
     let (mut schema, history) = with_history(table);
     snapshot.rows("SAVEPOINT before_table").await?;
-    let failing = failing_virtual_columns(table, snapshot).await;
+    let failing = failing_virtual_columns(table, snapshot).await?;
     if let Some(columns) = &failing {
         sink.execute(columns.drop.as_bytes()).await?;
         schema.columns.retain(|it| !columns.names.contains(&it.name));
@@ -98,13 +98,23 @@ pub(super) async fn dump_table(
 async fn failing_virtual_columns(
     table: &Table,
     snapshot: &mut Source,
-) -> Option<UnusedVirtualColumns> {
-    let (Rows::All, name) = (&table.rows, table.schema.qualified()) else { return None };
-    let unused = ShownTable::parse(&table.schema.create).unused_virtual_columns(&name)?;
+) -> Result<Option<UnusedVirtualColumns>, OperationError> {
+    let name = table.schema.qualified();
+    let unused = ShownTable::parse(&table.schema.create).unused_virtual_columns(&name);
+    let (Rows::All, Some(unused)) = (&table.rows, unused) else { return Ok(None) };
     let columns = table.schema.columns.iter().filter(|it| unused.names.contains(&it.name));
-    let values = Vec::from_iter(columns.map(|it| format!("MAX(LENGTH({}))", it.expression)));
-    let computed = snapshot.rows(&format!("SELECT {} FROM {name}", values.join(", "))).await;
-    computed.is_err().then_some(unused)
+    let values = Vec::from_iter(columns.map(|it| format!("LENGTH({})", it.expression)));
+    // An aggregate of a large table would exceed the timeout of a packet.
+    let computed = async {
+        snapshot.connection.start_rows(format!("SELECT {} FROM {name}", values.join(", "))).await?;
+        while snapshot.connection.next_values().await?.is_some() {}
+        Ok(())
+    };
+    match computed.await {
+        Ok(()) => Ok(None),
+        Err(shardline_mysql::connection::Error::Refused(_)) => Ok(Some(unused)),
+        Err(error) => Err(snapshot.failed(error)),
+    }
 }
 
 fn may_be_empty(column: &ColumnSchema) -> bool {

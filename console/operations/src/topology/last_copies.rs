@@ -43,6 +43,10 @@ fn needs(entry: &RecycledTable, shard: ShardId, catalog: &Catalog) -> bool {
 impl Topology {
     /// Fails unless a shard's primary is verified, and repaired after any loss.
     pub(super) async fn require_intact(&self, shard: &Shard) -> Result<(), OperationError> {
+        // A new cluster has nothing to lose, and its first primary may still be read-only.
+        if self.control.catalog().databases.is_empty() {
+            return Ok(());
+        }
         let verify = async {
             Server::connect_primary(shard, &self.control.account).await?;
             Ok::<_, OperationError>(
