@@ -16,6 +16,14 @@ const PHRASES: [(&[&str], &[&str]); 7] = [
     (&["SHUTDOWN"], &["WAIT"]),
 ];
 
+/// Tokens that are followed by an expression or a name, and never by a statement.
+const BEFORE_OPERANDS: [&str; 44] = [
+    "(", ",", ".", "=", ":=", "<", ">", "<=", ">=", "<>", "!=", "<=>", "+", "-", "*", "/", "%",
+    "!", "&", "|", "&&", "||", "AND", "AS", "BY", "DEFAULT", "DIV", "FROM", "HAVING", "INTO",
+    "ITERATE", "JOIN", "LEAVE", "LIKE", "LIMIT", "MOD", "NOT", "ON", "OR", "REGEXP", "RETURN",
+    "SELECT", "WHERE", "XOR",
+];
+
 /// Whether such a statement may start at this token.
 pub(super) fn is_administrative(tokens: &Tokens<'_>, at: usize) -> bool {
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
@@ -25,7 +33,19 @@ pub(super) fn is_administrative(tokens: &Tokens<'_>, at: usize) -> bool {
         || (is(at, &["SHUTDOWN", "RESTART"]) && matches!(next, None | Some(TokenKind::Semicolon)))
         || (is(at, &["BINLOG"])
             && matches!(next, Some(TokenKind::String | TokenKind::UserVariable)));
-    starts && tokens.kind(at.wrapping_sub(1)) != Some(TokenKind::Dot)
+    starts && !is_name(tokens, at)
+}
+
+/// Whether the tokens before a word prove that it is a name.
+fn is_name(tokens: &Tokens<'_>, at: usize) -> bool {
+    let is = |back: usize, texts: &[&str]| {
+        let text = tokens.text(at.wrapping_sub(back));
+        texts.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(text))
+    };
+    // A label of Oracle mode ends in `>>`.
+    (is(1, &BEFORE_OPERANDS) && !is(2, &[">"]))
+        || (is(1, &["END", "OPEN", "CLOSE"]) && is(2, &[";"]))
+        || (is(1, &["LOOP", "REPEAT", "WHILE"]) && is(2, &["END"]) && is(3, &[";"]))
 }
 
 #[cfg(test)]
@@ -45,6 +65,15 @@ mod tests {
         {
             assert!(has_one(body), "{body}");
         }
-        assert!(!has_one("SET NEW.change = stop - start + binlog + shutdown * NEW.restart;"));
+        assert!(has_one("BEGIN DECLARE EXIT HANDLER FOR end SHUTDOWN; END"));
+        assert!(has_one("BEGIN <<a>> SHUTDOWN; END"));
+        for body in [
+            "SET NEW.change = stop - start + binlog + shutdown * NEW.restart;",
+            "RETURN restart",
+            "BEGIN SELECT 1 INTO shutdown; SET a = shutdown; RETURN 1 + restart; END",
+            "restart: LOOP ITERATE restart; END LOOP restart;",
+        ] {
+            assert!(!has_one(body), "{body}");
+        }
     }
 }

@@ -48,9 +48,20 @@ pub(super) fn is_evaluation_setting(name: &str) -> bool {
     EVALUATION_SETTINGS.contains(&name)
 }
 
+/// Whether setting a session variable of MariaDB may need a privilege. A name that is not a plain
+/// word gets no benefit of a doubt.
+fn is_privileged(name: &str) -> bool {
+    const PREFIXES: [&str; 8] =
+        ["binlog_", "debug", "gtid_", "log_", "pseudo_", "skip_", "sql_log_", "wsrep_"];
+    reserved::is_binlog_variable(name)
+        || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || matches!(name, "timestamp" | "system_versioning_insert_history")
+        || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+}
+
 /// The system variables that the tokens from index `from`, a body after any parameters, leave set.
 /// Other forms of SET appear with their first word, such as `names`. The variables of SET STATEMENT count
-/// unless they only affect evaluation.
+/// only if they need a privilege.
 pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec<String> {
     let mut assigned = Vec::new();
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
@@ -89,9 +100,12 @@ pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec
                 locals.extend(list_items(tokens, at + 1).into_iter().map(name));
             }
         } else if is(at, &["SET"]) && is(at + 1, &["STATEMENT"]) && !assigns(at + 2) {
-            let is_harmless = |it: &String| is_evaluation_setting(it) || it == "max_statement_time";
+            let plain_name = |at| if assigns(at + 1) { name(at) } else { name(at) + "." };
             assigned.extend(
-                list_items(tokens, at + 2).into_iter().map(name).filter(|it| !is_harmless(it)),
+                list_items(tokens, at + 2)
+                    .into_iter()
+                    .map(plain_name)
+                    .filter(|it| is_privileged(it)),
             );
         } else if is(at, &["SET"])
             && !(has_set_clause || opens(at + 1))
@@ -178,6 +192,7 @@ mod tests {
             "(a DECIMAL(5, 2), OUT `B` SET('x')) RETURNS TEXT CHARACTER SET utf8 SET A = 1, b = 2",
             "BEGIN DECLARE a, timestamp INT; SET timestamp = 1; INSERT t SET b = 1, c = 2; END",
             "BEGIN DECLARE a INT; IF 1 THEN BEGIN END; END IF; SET a = CASE WHEN 1 THEN 2 END; SET a = 1; END",
+            "SET STATEMENT join_cache_level = 0, sql_mode = '' FOR SELECT 1 INTO a",
             "SET SESSION sql_notes = 0, @@foreign_key_checks = 0, sql_mode = ''",
             "BEGIN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'x'; UPDATE t SET b = 1; END",
         ] {
