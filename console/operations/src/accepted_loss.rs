@@ -16,6 +16,8 @@ use shardline_rebalancer::driver::UNSAVED_COPIES;
 use shardline_repair::lost_commits::{self, REPAIR_VERSION};
 use std::time::Duration;
 
+/// The kind of the records that say why a cluster binlog has stopped for good, by its id.
+const STOPPED_BINLOG: &str = "stopped-binlog";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of schema changes that a result names.
@@ -46,7 +48,11 @@ impl AcceptedLoss {
 /// Stops the cluster binlog once a shard serves from an outdated disk. Its readers have rows that the
 /// cluster lacks, and their positions could be issued again.
 pub(crate) fn binlog_obstacle(catalog: &Catalog) -> Option<String> {
-    let enabled_unix_s = shardline_cdc::identity::enabled_unix_s(catalog.binlog()?.0.id);
+    let id = catalog.binlog()?.0.id;
+    if let Some(kept) = catalog.records.get(STOPPED_BINLOG).and_then(|it| it.get(&id.to_string())) {
+        return Some(kept.text.to_string());
+    }
+    let enabled_unix_s = shardline_cdc::identity::enabled_unix_s(id);
     let losses = catalog.records.get(ACCEPTED_LOSSES)?;
     catalog.shards.values().find_map(|shard| {
         let loss = AcceptedLoss::of(catalog, shard.id)?;
@@ -65,6 +71,18 @@ pub(crate) fn binlog_obstacle(catalog: &Catalog) -> Option<String> {
 }
 
 impl ControlPlane {
+    /// Makes a [`binlog_obstacle`] outlast the loss's record and its shard.
+    async fn keep_binlog_stopped(&self) -> Result<(), OperationError> {
+        let catalog = self.catalog();
+        if let Some(reason) = binlog_obstacle(&catalog)
+            && let Some(name) = catalog.binlog().map(|it| it.0.id.to_string())
+            && !catalog.records.get(STOPPED_BINLOG).is_some_and(|all| all.contains_key(&name))
+        {
+            self.propose(lost_commits::put(&catalog, STOPPED_BINLOG, name, reason)).await?;
+        }
+        Ok(())
+    }
+
     /// Runs `switchover` unless the request is a dry run, and completes its list of losses.
     pub(crate) async fn accept_loss(
         &self,
@@ -87,6 +105,7 @@ impl ControlPlane {
         let current = last_current_unix_s(supervisor, shard).await?;
         let current_unix_s = current.saturating_sub(STAMP_SLACK.as_secs());
         if !request.dry_run && !preview.may_lose.is_empty() {
+            self.keep_binlog_stopped().await?;
             let is_unrepaired = lost_commits::marked(&catalog).contains_key(&shard.id);
             let is_outdated = shard.replicas.is_empty()
                 || preview.may_lose.iter().any(|it| it.contains(CERTAIN_LOSS))
@@ -104,6 +123,11 @@ impl ControlPlane {
             .await?;
         }
         let mut result = if request.dry_run { preview } else { switchover.await? };
+        if !request.dry_run
+            && let Err(error) = self.keep_binlog_stopped().await
+        {
+            tracing::warn!(%error, "cannot record why the cluster binlog has stopped");
+        }
         if !result.may_lose.is_empty() {
             result.may_lose.extend(schema_changes_since(&catalog, current_unix_s));
             result.may_lose.extend(counters::warning(&catalog, shard.id));

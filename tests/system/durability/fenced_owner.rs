@@ -132,6 +132,7 @@ async fn the_cluster_binlog_does_not_reuse_positions() -> Result<()> {
         Ok(())
     })
     .await?;
+    ensure!(cluster.catalog().await?.records.contains_key("stopped-binlog"));
     run(&api, 0, "cdc disable --yes").await?;
     run(&api, 0, "cdc enable").await.map(drop)
 }
