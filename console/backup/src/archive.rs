@@ -16,6 +16,7 @@ mod replay_check;
 mod retention;
 
 mod ansi_quotes;
+mod checked_json;
 pub mod clone;
 mod dump;
 mod dump_scheduler;

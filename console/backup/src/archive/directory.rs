@@ -1,6 +1,9 @@
 //! The archive directory: its file layout, and how files are written and found.
 
-use super::record::{ArchiveHeader, BaseDump, BinlogRun, DumpFormat, FORMAT, RecoveryPoint};
+use super::{
+    checked_json,
+    record::{ArchiveHeader, BaseDump, BinlogRun, DumpFormat, FORMAT, RecoveryPoint},
+};
 use crate::logical::store::{check_absolute, failed};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shardline_admin::{error::OperationError, format};
@@ -58,8 +61,14 @@ fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
     fs::read(path).map_err(|error| failed("read", path, &error))
 }
 
+fn read_tail(mut file: &File) -> io::Result<Vec<u8>> {
+    let (length, mut end) = (file.metadata()?.len(), Vec::new());
+    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
+    file.read_to_end(&mut end).map(|_| end)
+}
+
 fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
-    serde_json::from_slice(text).map_err(|error| {
+    checked_json::decode(text).map_err(|error| {
         OperationError::precondition("damaged", format!("{} is corrupt: {error}", path.display()))
     })
 }
@@ -147,7 +156,7 @@ impl ArchiveDir {
 
     /// Writes a record atomically.
     fn write(&self, path: &Path, record: &impl Serialize) -> Result<(), OperationError> {
-        let text = serde_json::to_vec(record)
+        let text = checked_json::encode(record)
             .map_err(|error| OperationError::failed("record", error.to_string()))?;
         let draft = path.with_extension("new");
         let mut file = self.create(&draft)?;
@@ -170,6 +179,17 @@ impl ArchiveDir {
             all.extend(parse_record(&path, &read_record(&path)?).ok());
         }
         Ok(all)
+    }
+
+    /// Fails if one of a shard's records is corrupt.
+    pub(super) fn check_records(&self, shard: ShardId) -> Result<(), OperationError> {
+        for prefix in ["log-", "dump-"] {
+            for number in numbered(&self.shard(shard), prefix, ".json") {
+                let path = self.shard(shard).join(format!("{prefix}{number}.json"));
+                parse_record::<serde::de::IgnoredAny>(&path, &read_record(&path)?)?;
+            }
+        }
+        Ok(())
     }
 
     fn shard(&self, shard: ShardId) -> PathBuf {
@@ -251,7 +271,7 @@ impl ArchiveDir {
         let stored = numbered(&self.root, "catalog-", ".json").pop();
         let newest = stored.max(self.ends()?.map(|(_, last)| last.catalog)).unwrap_or(0);
         if fs::read(self.catalog_file(newest))
-            .is_ok_and(|text| serde_json::to_vec(catalog).ok() == Some(text))
+            .is_ok_and(|text| checked_json::encode(catalog).ok() == Some(text))
         {
             return Ok(newest);
         }
@@ -271,7 +291,7 @@ impl ArchiveDir {
         }
         let path = self.catalog_file(number);
         let text = read_record(&path)?;
-        if let Ok(Mark { version }) = serde_json::from_slice(&text) {
+        if let Ok(Mark { version }) = checked_json::decode(&text) {
             NewerFormat::check(path.display(), version, ClusterVersion::CURRENT.0)?;
         }
         parse_record(&path, &text)
@@ -285,7 +305,7 @@ impl ArchiveDir {
     pub(super) fn add_points(&self, points: &[RecoveryPoint]) -> Result<(), OperationError> {
         for point in points {
             let path = self.points_file(point.at_ms / DAY_MS);
-            let mut line = serde_json::to_vec(point)
+            let mut line = checked_json::encode(point)
                 .map_err(|error| OperationError::failed("record", error.to_string()))?;
             line.push(b'\n');
             let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
@@ -307,7 +327,7 @@ impl ArchiveDir {
         let mut follows_damage = false;
         for line in BufReader::new(file).split(b'\n') {
             let line = line.map_err(|error| failed("read", &path, &error))?;
-            let mut point = serde_json::from_slice::<RecoveryPoint>(&line).ok();
+            let mut point = checked_json::decode::<RecoveryPoint>(&line).ok();
             // `seen_ms` is about the previous line.
             point.iter_mut().filter(|_| follows_damage).for_each(|it| it.seen_ms = 0);
             follows_damage = point.is_none();
@@ -323,20 +343,16 @@ impl ArchiveDir {
     ) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
         let path = self.points_file(day);
         let read = || {
-            let mut file = File::open(&path)?;
-            let (mut first, mut end) = (Vec::new(), Vec::new());
+            let (file, mut first) = (File::open(&path)?, Vec::new());
             (&file).take(TAIL_BYTES).read_to_end(&mut first)?;
-            let length = file.metadata()?.len();
-            file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
-            file.read_to_end(&mut end)?;
-            Ok((first, end))
+            Ok((first, read_tail(&file)?))
         };
         let (first, end) = match read() {
             Ok(read) => read,
             Err(error) if io::Error::kind(&error) == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(failed("read", &path, &error)),
         };
-        let parse = |line| serde_json::from_slice(line).ok();
+        let parse = |line| checked_json::decode(line).ok();
         let is_end = |byte: &u8| *byte == b'\n';
         Ok(first.split(is_end).find_map(parse).zip(end.rsplit(is_end).find_map(parse)))
     }
@@ -363,6 +379,19 @@ impl ArchiveDir {
             let message = format!("{} has no recovery points yet", self.root.display());
             OperationError::precondition("no_moment", message)
         })
+    }
+
+    /// Fails if the newest recovery point is corrupt, so that `intact` is not the latest time. An
+    /// unfinished line is no damage.
+    pub(super) fn check_last_point(&self, intact: &RecoveryPoint) -> Result<(), OperationError> {
+        let Some(day) = numbered(&self.root, "points-", ".jsonl").pop() else { return Ok(()) };
+        let path = self.points_file(day);
+        let file = File::open(&path).map_err(|error| failed("open", &path, &error))?;
+        let end = read_tail(&file).map_err(|error| failed("read", &path, &error))?;
+        let Some(line) = end.rsplit(|byte| *byte == b'\n').nth(1) else { return Ok(()) };
+        let time = shardline_admin::time::format_utc(intact.at_ms.div_ceil(1_000));
+        let hint = format!("recover to the last intact point with --at {time}");
+        parse_record::<RecoveryPoint>(&path, line).map(drop).map_err(|error| error.hint(hint))
     }
 
     /// Finds the last recovery point at or before `at_ms`.
@@ -514,6 +543,11 @@ mod tests {
 
         assert_eq!(place.ends().expect("read"), Some((point((5, 0)), point((9, 5)))));
         assert_eq!(place.point(6).expect("found").at_ms, 5);
+
+        for (line, is_intact) in [("{\"at", true), ("{\"at\n", false)] {
+            fs::write(place.points_file(1), line).expect("written");
+            assert_eq!(place.check_last_point(&point((9, 5))).is_ok(), is_intact);
+        }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! it needs, and may need nothing that is damaged.
 
 use super::{
+    checked_json,
     directory::ArchiveDir,
     generation::{Fingerprint, GenerationId, GenerationIndex},
     inventory::FileKind,
@@ -9,6 +10,7 @@ use super::{
     replay_check::{DumpCheck, plan_point},
 };
 use crate::logical::{bucket::Bucket, encryption::Identities, store::failed};
+use serde::de::IgnoredAny;
 use shardline_admin::{error::OperationError, time::format_utc};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -91,7 +93,9 @@ pub async fn fetch(
 fn changed_file<'a>(root: &Path, index: &'a GenerationIndex) -> Option<&'a String> {
     index.files.iter().find_map(|(name, expected)| {
         let found = Fingerprint::of(&File::open(root.join(name)).ok()?, expected.length).ok()?;
-        (found != *expected).then_some(name)
+        let is_corrupt_record = FileKind::of(name) == Some(FileKind::Record)
+            && checked_json::decode::<IgnoredAny>(&std::fs::read(root.join(name)).ok()?).is_err();
+        (found != *expected || is_corrupt_record).then_some(name)
     })
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use shardline_admin::{dialect::Dialect, error::OperationError, server::Server};
 use shardline_base::Shutdown;
 use shardline_binlog::{
-    EventKind,
+    EventHeader, EventKind,
     gtid::{
         GtidPosition,
         executed::{ExecutedGtids, Gtid},
@@ -94,6 +94,12 @@ impl FollowerProgress {
     }
 }
 
+/// Whether an event begins a transaction of another server.
+fn is_replicated(event: &bytes::Bytes, server_id: u32) -> bool {
+    Gtid::of_event(event).is_some()
+        && EventHeader::decode(event).is_ok_and(|it| it.server_id != server_id)
+}
+
 /// Archives the binlog of one shard.
 pub(super) struct Follower {
     pub(super) place: ArchiveDir,
@@ -156,6 +162,13 @@ impl Follower {
             while let Some(piece) = stop.or(reader.next()).await {
                 match piece.map_err(lost)? {
                     BinlogItem::File(at) => copy.open(&at)?,
+                    // A former primary that follows the new one under load sends no heartbeat.
+                    BinlogItem::Event(event)
+                        if replaced.is_some() && is_replicated(&event, copy.run.server_id) =>
+                    {
+                        copy.end_transaction();
+                        return Ok(());
+                    }
                     BinlogItem::Event(event) => copy.write(&event)?,
                     BinlogItem::Heartbeat => {
                         copy.end_transaction();

@@ -4,6 +4,7 @@
 
 use super::{
     archiver::ArchiverHealth,
+    checked_json,
     directory::ArchiveDir,
     generation::{self, Fingerprint, GenerationId, GenerationIndex, INDEX_FORMAT},
     inventory::{self, FileKind},
@@ -148,7 +149,7 @@ pub(super) async fn read_index(
     id: GenerationId,
 ) -> Result<GenerationIndex, OperationError> {
     let text = bucket.read(&id.path(INDEX[0]), INDEX[1], INDEX_BYTES_MAX).await?;
-    Ok(text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default())
+    Ok(text.and_then(|text| checked_json::decode(&text).ok()).unwrap_or_default())
 }
 
 impl ArchiveMirror {
@@ -225,7 +226,7 @@ impl ArchiveMirror {
             let recipients = self.recipients.texts().into_iter().collect();
             state.index =
                 GenerationIndex { format: INDEX_FORMAT, updated_ms: now_ms(), files, recipients };
-            let text = serde_json::to_vec(&state.index)
+            let text = checked_json::encode(&state.index)
                 .map_err(|error| OperationError::failed("record", error.to_string()))?;
             self.bucket.write(&state.current.path(INDEX[0]), INDEX[1], text).await?;
         }

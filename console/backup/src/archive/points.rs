@@ -23,6 +23,8 @@ use std::{
 
 /// Timeout of one sample. Writes during a sample may fall on either side of the point.
 const ASK_MAX: Duration = Duration::from_millis(500);
+/// How often the current catalog snapshot is read back. A damaged one is replaced.
+const VERIFY_INTERVAL_MS: u64 = 60_000;
 /// Maximum number of points waiting for their binlogs. The oldest are dropped.
 const WAITING_MAX: usize = 600;
 
@@ -47,6 +49,8 @@ struct StoredCatalog {
     /// The latest epoch whose catalog is equivalent to the snapshot.
     same_until: Epoch,
     essence: Catalog,
+    /// When its file was last known to be intact, in Unix milliseconds.
+    verified_ms: u64,
 }
 
 /// Queries the `server_id` and GTID position of a shard's primary.
@@ -158,6 +162,13 @@ impl PointRecorder {
             (kept.same_until == catalog.epoch && kept.essence.shards == catalog.shards)
                 || kept.essence == essence(catalog)
         });
+        self.kept.take_if(|kept| {
+            let is_due = point.at_ms.abs_diff(kept.verified_ms) >= VERIFY_INTERVAL_MS;
+            if is_due {
+                kept.verified_ms = point.at_ms;
+            }
+            is_due && place.catalog(kept.number).is_err()
+        });
         point.catalog = match &mut self.kept {
             Some(kept) if same(kept) => {
                 kept.same_until = now;
@@ -166,7 +177,12 @@ impl PointRecorder {
             _ => {
                 let number = place.add_catalog(catalog)?;
                 let essence = essence(catalog);
-                self.kept = Some(StoredCatalog { number, same_until: now, essence });
+                self.kept = Some(StoredCatalog {
+                    number,
+                    same_until: now,
+                    essence,
+                    verified_ms: point.at_ms,
+                });
                 number
             }
         };

@@ -70,7 +70,7 @@ fn plan_shard(
         tracing::warn!(%shard, %error, "skipping a damaged dump");
         bases.retain(|base| *base != plan.base);
     }
-    Err(error)
+    place.check_records(shard).and(Err(error))
 }
 
 /// Returns the newest of the `earlier` plans that replays the unresolved branches, unless `plan` does.

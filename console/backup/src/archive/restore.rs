@@ -90,7 +90,7 @@ impl RecoveryPlan {
         let mut error = OperationError::not_found("archive in", folder.display());
         let (mut found, mut hints) = (Vec::new(), Vec::new());
         for place in ArchiveDir::at(folder)?.generations() {
-            if place.about()?.is_none() {
+            if place.about()?.is_none() && place.ends()?.is_none() {
                 continue;
             }
             match at_ms.map_or_else(|| place.last(), |at_ms| place.point(at_ms)) {
@@ -111,6 +111,9 @@ impl RecoveryPlan {
                     return Err(OperationError::precondition("occupied", message)
                         .hint("move the generation-* directories elsewhere, and name the archive that you want"));
                 }
+            }
+            if at_ms.is_none() {
+                place.check_last_point(&point)?;
             }
             match plan_point(&place, &point, check) {
                 Ok(routes) => {
