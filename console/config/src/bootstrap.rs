@@ -17,11 +17,24 @@ use shardline_model::{
     privileges::AccountPrivileges,
 };
 use shardline_mysql::password::{has_password, with_password};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-/// Proposes the changes that bring the catalog in line with `seed`.
+/// How long the changes of another node get to arrive.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Proposes the changes that bring the catalog in line with `seed`. Other nodes may do the same
+/// at the same time.
 pub async fn apply_seed(meta: &MetaClient, seed: &Seed) -> Result<(), Failure> {
-    propose(meta, changes(&meta.catalog(), seed)?).await
+    let mut wanted = changes(&meta.catalog(), seed)?;
+    loop {
+        let count = wanted.len();
+        let Err(failure) = propose(meta, wanted).await else { return Ok(()) };
+        tokio::time::sleep(RETRY_PAUSE).await;
+        wanted = changes(&meta.catalog(), seed)?;
+        if wanted.len() >= count {
+            return Err(failure);
+        }
+    }
 }
 
 /// Proposes changes one at a time, in order.
