@@ -38,6 +38,7 @@ pub mod privileges;
 pub mod record;
 pub mod recycle;
 pub mod renames;
+pub mod replay;
 pub mod reserved_names;
 pub mod reshard;
 pub mod roles;

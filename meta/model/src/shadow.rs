@@ -18,16 +18,6 @@ use std::{collections::BTreeSet, sync::Arc};
 pub const CLOCK_FUNCTIONS: [&str; 6] =
     ["curdate(", "curtime(", "current_", "now(", "utc_", "unix_timestamp("];
 
-/// Session variables that affect the values of defaults and generated columns, and that the binary
-/// log omits.
-pub const UNLOGGED_EXPRESSION_VARIABLES: [&str; 5] = [
-    "block_encryption_mode",
-    "default_regex_flags",
-    "default_week_format",
-    "div_precision_increment",
-    "old_mode",
-];
-
 /// How to build a shadow table and keep it current.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shadow {

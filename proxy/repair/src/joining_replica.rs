@@ -5,21 +5,19 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     id::{Epoch, ShardId},
+    replay::JOINING_REPLICAS,
 };
-
-/// The kind of the catalog records. They are empty, and named by their shard's number.
-const KIND: &str = "joining-replica";
 
 /// The version of a shard's mark, if it has one.
 pub fn marked_at(catalog: &Catalog, shard: ShardId) -> Option<Epoch> {
-    Some(catalog.records.get(KIND)?.get(&shard.0.to_string())?.version)
+    Some(catalog.records.get(JOINING_REPLICAS)?.get(&shard.0.to_string())?.version)
 }
 
 /// The change that marks a shard.
 pub fn mark(catalog: &Catalog, shard: ShardId) -> Change {
     let from = marked_at(catalog, shard);
     Change::PutRecord {
-        kind: KIND.to_owned(),
+        kind: JOINING_REPLICAS.to_owned(),
         name: shard.0.to_string(),
         from,
         text: "{}".to_owned(),
@@ -29,7 +27,7 @@ pub fn mark(catalog: &Catalog, shard: ShardId) -> Change {
 /// The change that removes the mark, if there is one.
 pub fn unmark(catalog: &Catalog, shard: ShardId) -> Option<Change> {
     Some(Change::DropRecord {
-        kind: KIND.to_owned(),
+        kind: JOINING_REPLICAS.to_owned(),
         name: shard.0.to_string(),
         from: marked_at(catalog, shard)?,
     })

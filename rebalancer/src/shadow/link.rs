@@ -27,7 +27,8 @@ use shardline_binlog::{
 use shardline_codec::virtual_index::zone_dependent_indexes;
 use shardline_model::{
     id::ShardId,
-    shadow::{RowMapping, UNLOGGED_EXPRESSION_VARIABLES, Version},
+    replay::is_unlogged,
+    shadow::{RowMapping, Version},
     sql::quote_string,
     swap::INTERNAL_DATABASE,
 };
@@ -417,9 +418,7 @@ fn copy_settings(job: &ShadowJob, family: Family) -> String {
     };
     let variables = job.settings.variables.iter();
     let client: String = variables
-        .filter(|(name, _)| {
-            name == "lc_time_names" || UNLOGGED_EXPRESSION_VARIABLES.contains(&name.as_str())
-        })
+        .filter(|(name, _)| name == "lc_time_names" || is_unlogged(name))
         .map(|(name, value)| format!(", {name} = {value}"))
         .collect();
     format!("SET explicit_defaults_for_timestamp = 1, {own}{client}")

@@ -153,3 +153,23 @@ async fn merge_keeps_rows_that_the_table_would_reject() -> Result<()> {
     ensure!(sql::rows(&mut client, found).await?.concat() == ["1", "2"]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_later_replica_does_not_replay_an_unsafe_alter() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "INSERT INTO d.t VALUES (1)",
+        "SET div_precision_increment = 12",
+        "ALTER TABLE d.t ADD part VARCHAR(40) DEFAULT (id / 7)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let before = contents(&mut client).await?;
+    ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+    ends_with(&cluster, 0, &["shard", "switchover", "s1"]).await?;
+    ensure!(contents(&mut client).await? == before);
+    ensure!(sql::value(&mut client, "SELECT part FROM d.t").await?.starts_with("0.142857142857"));
+    Ok(())
+}

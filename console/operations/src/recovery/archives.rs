@@ -27,7 +27,7 @@ use shardline_backup::{
 };
 use shardline_base::{Shutdown, unix_s};
 use shardline_failover::record::GroupRecord;
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, id::ShardId, replay::ARCHIVE};
 use shardline_proxy::peer_password;
 use std::{
     collections::BTreeMap,
@@ -36,7 +36,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-const ARCHIVE: &str = "archive";
 /// Interval between checks for changed archive settings.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 /// How long this cluster's own archiver may take to leave a directory.

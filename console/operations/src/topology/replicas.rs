@@ -268,6 +268,7 @@ impl Topology {
             }
             let is_local = self.local.get().is_some_and(|it| it.runs(address));
             if reuses_id
+                || shardline_model::replay::is_forbidden(&self.control.catalog())
                 || !primary.has_whole_log().await?
                 || (!is_local && needs_copy(&mut primary, &mut replica).await?)
             {

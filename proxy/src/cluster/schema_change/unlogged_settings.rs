@@ -5,7 +5,7 @@
 use crate::error::SqlError;
 use shardline_backend::state::SessionState;
 use shardline_ddl::explicit_defaults::{with_engine, with_week_mode};
-use shardline_model::shadow::UNLOGGED_EXPRESSION_VARIABLES;
+use shardline_model::replay::is_unlogged;
 use shardline_router::lexer::SqlMode;
 
 /// Those that affect the table itself.
@@ -46,9 +46,8 @@ fn has_word(sql: &[u8], word: &str) -> bool {
 /// Returns a statement for MariaDB with those that the session has changed. A recovery applies them,
 /// but a replica ignores them.
 pub(crate) fn with_settings(state: &SessionState, sql: &[u8]) -> Vec<u8> {
-    let changed = state.variables().filter(|(name, _)| {
-        UNLOGGED.contains(name) || UNLOGGED_EXPRESSION_VARIABLES.contains(name)
-    });
+    let changed =
+        state.variables().filter(|(name, _)| UNLOGGED.contains(name) || is_unlogged(name));
     let changed: Vec<_> =
         changed.map(|(name, value)| format!("{name} = {}", value.as_str())).collect();
     if changed.is_empty() {

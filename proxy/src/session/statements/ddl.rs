@@ -6,6 +6,7 @@ mod create_table;
 mod online;
 mod prepare;
 pub(crate) mod recycle;
+mod replay_safety;
 
 mod view;
 

@@ -1,7 +1,7 @@
 //! Chooses how an ALTER TABLE runs: on the servers without a hold, on the servers under a hold if
 //! that is brief, or as a job that fills a shadow table.
 
-use super::dry_run;
+use super::{dry_run, replay_safety::forbid_replay};
 use crate::{
     cluster::{context::Shared, schema::name_of, schema_change::row_probe::has_more_rows},
     error::{SqlError, failure::Failure},
@@ -28,21 +28,8 @@ use shardline_syntax::ddl::{AttributeKind, Element};
 
 /// A server rebuilds this many rows in about the time of a cutover.
 const SMALL_ROWS_MAX: u64 = 10_000;
-/// ER_BINLOG_UNSAFE_SYSTEM_FUNCTION, with which MySQL itself rejects such a column.
-const UNSAFE_FOR_REPLICAS: u16 = 1674;
 /// ER_ALTER_OPERATION_NOT_SUPPORTED_REASON.
 const NOT_ONLINE: u16 = 1846;
-
-/// Session variables that the binary log omits, each with how servers print what reads it.
-const UNLOGGED_OPERATORS: [(&str, &str); 5] = [
-    ("block_encryption_mode", "aes_"),
-    ("default_regex_flags", "regexp"),
-    ("div_precision_increment", " / "),
-    ("default_week_format", "week("),
-    ("old_mode", "cast("),
-];
-/// A table's expressions take this many of them from whichever session opened it.
-const FIXED_AT_OPEN: usize = 3;
 
 /// An ALTER TABLE that has passed its dry run.
 pub(super) struct Alteration<'a> {
@@ -84,20 +71,10 @@ impl Alteration<'_> {
         if let Some(column) = self.nondeterministic_column(exec, wanted).await?
             && has_rows(&exec.shared, table, wanted).await?
         {
-            if let Err(reason) = self.shadow(exec, wanted)? {
-                let why = format!(
-                    "replicas would compute other values of '{column}' for existing rows, and the \
-                     table cannot be copied instead, because {reason}"
-                );
-                let hint = "add a plain column, fill it with UPDATE, then MODIFY it";
-                return Err(SqlError::from_server(
-                    UNSAFE_FOR_REPLICAS,
-                    *b"HY000",
-                    format!("Statement is unsafe: {why}; {hint}").into_bytes(),
-                )
-                .into());
+            match self.shadow(exec, wanted)? {
+                Ok(_) => return self.add_shadow(exec, wanted),
+                Err(reason) => forbid_replay(&exec.shared, column, &reason).await?,
             }
-            return self.add_shadow(exec, wanted);
         }
         if self.is_undetectable() && has_rows(&exec.shared, table, wanted).await? {
             if let Err(reason) = self.shadow(exec, wanted)? {
@@ -162,7 +139,7 @@ impl Alteration<'_> {
             .collect()
     }
 
-    fn added_columns(&self) -> impl Iterator<Item = &Column> {
+    pub(super) fn added_columns(&self) -> impl Iterator<Item = &Column> {
         let columns = self.changes.new.table.columns.iter();
         columns.filter(|column| self.changes.predecessor(&column.name).is_none())
     }
@@ -170,71 +147,6 @@ impl Alteration<'_> {
     /// A server may reject an implicit default, such as a zero date, only if the table has a row.
     fn needs_implicit_default(&self) -> bool {
         self.added_columns().any(|column| !column.nullable && column.default.is_none())
-    }
-
-    /// Returns a column for which a replica would compute other values.
-    async fn nondeterministic_column(
-        &self,
-        exec: &mut Executor,
-        wanted: &SchemaChangeSpec,
-    ) -> Result<Option<&str>, Failure> {
-        if let Some(column) =
-            self.added_columns().find(|it| super::values::is_unsteady(&it.default))
-        {
-            return Ok(Some(&column.name));
-        }
-        let KeyChanges { old, new, catalog, .. } = self.changes;
-        let columns = self.session_dependent_columns(exec);
-        // An unchanged column keeps its values unless the table is rebuilt.
-        let changed =
-            columns.iter().find(|it| old.shown.column_line(it) != new.shown.column_line(it));
-        if changed.is_some() || columns.is_empty() {
-            return Ok(changed.copied());
-        }
-        let names = (&name_of(old.table), &name_of(new.table));
-        let rebuilds = dry_run::reads_all_rows(exec, catalog, names, &wanted.forward).await?;
-        Ok(rebuilds.then_some(columns[0]))
-    }
-
-    /// The columns that a rebuild computes or converts under a session variable which replicas lack.
-    fn session_dependent_columns(&self, exec: &Executor) -> Vec<&str> {
-        let new = self.changes.new;
-        let computed = self.computed_columns().filter(|name| {
-            UNLOGGED_OPERATORS.iter().any(|(variable, operator)| {
-                exec.state.variable(variable).is_some() && self.uses_operator(name, operator)
-            })
-        });
-
-        let is_time = |it: &Column| it.column_type.split('(').next() == Some("time");
-        let old_mode = exec.state.variable("old_mode");
-        let casts_to_zero_date =
-            old_mode.is_some_and(|it| it.plain_text().contains("ZERO_DATE_TIME_CAST"));
-        let converted = new.table.columns.iter().filter(|it| {
-            casts_to_zero_date
-                && !is_time(it)
-                && self.changes.predecessor(&it.name).is_some_and(|(old, _)| is_time(old))
-        });
-        computed.chain(converted.map(|it| &*it.name)).collect()
-    }
-
-    /// Whether a column has the operator, or a virtual column which it may read does.
-    fn uses_operator(&self, name: &str, operator: &str) -> bool {
-        let shown = self.changes.new.shown;
-        shown
-            .columns()
-            .filter(|it| {
-                it.name == name || (it.expression().is_some() && !it.has(&AttributeKind::Stored))
-            })
-            .any(|it| shown.column_line(&it.name).is_some_and(|line| line.contains(operator)))
-    }
-
-    /// The columns whose values a rebuild computes.
-    fn computed_columns(&self) -> impl Iterator<Item = &str> {
-        let computed = self.changes.new.shown.columns().filter(|column| {
-            let is_added = || self.changes.predecessor(&column.name).is_none();
-            column.has(&AttributeKind::Stored) || (column.has_default_expression() && is_added())
-        });
-        computed.map(|column| &*column.name)
     }
 
     /// Whether values move between columns while the definition stays the same. After a lost
@@ -296,11 +208,8 @@ impl Alteration<'_> {
     ) -> Result<Result<Shadow, String>, Failure> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         let mode = exec.mode;
-        let fixed_at_open = UNLOGGED_OPERATORS[..FIXED_AT_OPEN].iter();
-        for (variable, operator) in fixed_at_open.filter(|it| exec.state.variable(it.0).is_some()) {
-            if self.computed_columns().any(|name| self.uses_operator(name, operator)) {
-                return Ok(Err(format!("a column depends on the session's {variable}")));
-            }
+        if let Some(variable) = self.variable_fixed_at_open(exec) {
+            return Ok(Err(format!("a column depends on the session's {variable}")));
         }
         let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =
