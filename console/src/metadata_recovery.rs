@@ -3,11 +3,10 @@
 
 mod checks;
 mod primaries;
-pub(crate) mod sequences;
 mod servers;
 
 use crate::catalog_copy::{
-    holders,
+    holders, sequences,
     table::{self, CopyTable},
 };
 use servers::ShardServers;
@@ -24,6 +23,7 @@ use shardline_meta::recovery::{Metadata, NodeDirectory, Survivor};
 use shardline_meta_client::{
     generation::{ClusterIdentity, Generation},
     pause::pause_all,
+    timeline::have_diverged,
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -204,6 +204,12 @@ fn choose<'a>(
 ) -> Option<&'a Catalog> {
     let own =
         survivors.iter().map(|it| if copy.is_some() { &it.committed } else { &it.latest.catalog });
+    // A node that was restored from an image has issued the copy's epochs again.
+    let own = own.filter(|own| {
+        copy.is_none_or(|copy| {
+            Generation::of(own.epoch.0) > Generation::of(copy.epoch.0) || !have_diverged(own, copy)
+        })
+    });
     let chosen = own.chain(copy).filter(|it| !it.shards.is_empty()).max_by_key(|it| it.epoch)?;
     report.sources.push(format!(
         "using epoch {}: {} shards, {} tables, {} open jobs",

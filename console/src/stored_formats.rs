@@ -14,6 +14,7 @@ use shardline_backup::{
 use shardline_config as config;
 use shardline_formats::{Walker, fixture, layout};
 use shardline_local::directory::{self as folder, ClusterDir, ClusterDirState, RunState};
+use shardline_meta_client::timeline;
 use shardline_model::version::ClusterVersion;
 use shardline_rebalancer::plan::RebalancePlan;
 use std::{fmt::Display, fs, path::Path};
@@ -42,6 +43,9 @@ fn no_stored_type_changes_without_a_new_version() {
     )>();
     layout::check("archive", archive::FORMAT, &archive);
     layout::check("catalog-copy", 1, &format!("{}\n", crate::catalog_copy::table::CREATE));
+    let timelines =
+        Walker::json(&[]).layout::<(timeline::TimelineHistory, timeline::SequenceCheck)>();
+    layout::check("timelines", 1, &timelines);
     let index = walker().layout::<generation::GenerationIndex>();
     layout::check("archive-copy", generation::INDEX_FORMAT, &index);
     layout::check("host", host::FORMAT, &walker().layout::<host::HostWriteRequest>());

@@ -31,6 +31,9 @@ async fn end_due_leases(context: &Context) {
         }
         metrics.current_term
     };
+    if context.begin_timeline().await.is_err() {
+        return;
+    }
     let due = {
         let mut board = context.board.lock();
         board.lead(term);

@@ -28,6 +28,7 @@ mod state;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timeline;
 mod upgrade;
 mod watch_feed;
 mod watch_stream;

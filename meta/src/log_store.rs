@@ -55,7 +55,12 @@ impl LogStore {
     /// Opens or creates the file.
     pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
         let database = Database::builder().set_cache_size(CACHE_BYTES).create(path);
-        Self::over(database.map_err(redb::Error::from)?)
+        let mut database = database.map_err(redb::Error::from)?;
+        // Reads verify no checksum, and a damaged entry may still decode.
+        if !database.check_integrity().map_err(redb::Error::from)? {
+            tracing::warn!(path = %path.display(), "the metadata log was damaged, and is repaired");
+        }
+        Self::over(database)
     }
 
     /// Wraps an open database. A log in a newer format is rejected and left unchanged.

@@ -37,6 +37,12 @@ pub(crate) enum RaftRequest {
 }
 
 impl RaftRequest {
+    /// Whether it replicates anything but Raft's own entries.
+    pub(crate) fn has_commands(&self) -> bool {
+        let Self::Append(rpc) = self else { return false };
+        rpc.entries.iter().any(|it| matches!(it.payload, openraft::EntryPayload::Normal(_)))
+    }
+
     /// Returns the generation of its sender.
     pub(crate) fn generation(&self) -> Generation {
         let vote = match self {

@@ -13,6 +13,7 @@ use crate::{
     retirement,
     server::Server,
     service::{Context, SNAPSHOTS_AT_ONCE},
+    timeline::TimelineState,
 };
 use futures_util::future::BoxFuture;
 use openraft::{Raft, storage::RaftLogStorage};
@@ -53,7 +54,7 @@ pub enum BuildError {
         source: std::io::Error,
     },
     /// The log cannot be opened: another process has it, or the disk or file is damaged.
-    #[error("cannot open the metadata log in {} (is another node using it?)", folder.display())]
+    #[error("cannot open the metadata log in {} (is it damaged, or is another node using it?)", folder.display())]
     Log {
         /// The data directory.
         folder: PathBuf,
@@ -182,6 +183,14 @@ impl Config {
             .read_vote()
             .await
             .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
+        // A leader must not resume its term. Its disk may be an image that lacks entries of that
+        // term, and followers would take its new entries for those.
+        if let Some(own) =
+            vote.filter(|it| it.committed && it.leader_id.voted_for() == Some(self.node_id))
+        {
+            let resigned = log.save_vote(&openraft::Vote { committed: false, ..own }).await;
+            resigned.map_err(|error| BuildError::Raft { reason: error.to_string() })?;
+        }
         let memory = CatchUpMarker::open(&self.data_dir);
         let mut settings = self.timing.raft();
         settings.enable_elect = !memory.is_lost();
@@ -191,7 +200,7 @@ impl Config {
             .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         let lease_ttl = Duration::from_millis(self.timing.lease_ttl_ms);
         let context = Arc::new(Context {
-            restored_log: tokio::sync::OnceCell::new(),
+            timeline: TimelineState::default(),
             node_id: self.node_id,
             raft,
             machine,

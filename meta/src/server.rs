@@ -116,6 +116,9 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
             tokio::time::sleep(REFUSAL_PAUSE).await;
             return Ok(());
         }
+        if question.has_commands() {
+            context.timeline.note_leader();
+        }
         let answer = network::answer(&context.raft, question).await;
         write(&mut frames, &answer).await?;
     }

@@ -7,6 +7,7 @@ use crate::{
     lease_board::{LeaseBoard, RenewalReport},
     machine::Machine,
     members,
+    timeline::TimelineState,
 };
 use openraft::{
     BasicNode, Raft,
@@ -17,6 +18,7 @@ use shardline_meta_client::{
     codec::Message,
     frame::CHANGE_BYTES_MAX,
     rpc::{LeaseInstance, LeaseRefusal, Request, Response},
+    timeline::SequenceCheck,
 };
 use shardline_model::{id::ProxyId, version::ClusterVersion};
 use std::{
@@ -38,8 +40,7 @@ pub(crate) const SNAPSHOTS_AT_ONCE: usize = 2;
 
 /// State shared by all connections of the node.
 pub(crate) struct Context {
-    /// Set once the log that this process started with is known to be applied.
-    pub(crate) restored_log: tokio::sync::OnceCell<()>,
+    pub(crate) timeline: TimelineState,
     pub(crate) node_id: u64,
     pub(crate) raft: Raft<MetaRaft>,
     pub(crate) machine: Machine,
@@ -60,6 +61,11 @@ pub(crate) struct Context {
 impl Context {
     /// Handles any request except a watch. `version` is the newest that the client supports.
     pub(crate) async fn answer(&self, request: Request, version: ClusterVersion) -> Response {
+        if !matches!(request, Request::ClusterStatus)
+            && let Err(response) = self.begin_timeline().await
+        {
+            return response;
+        }
         match request {
             Request::Propose { request, base, change } => {
                 match change.encode().map(|encoded| encoded.bytes.len()) {
@@ -75,11 +81,28 @@ impl Context {
                     Err(error) => Response::Refused { reason: error.to_string() },
                 }
             }
+            Request::Reserve { count: 1.., .. }
+                if self
+                    .machine
+                    .with_state(|it| SequenceCheck::blocks_reservations(&it.catalog)) =>
+            {
+                let reason = "the service has restarted, and no proxy has compared its sequences \
+                              with the shards yet";
+                Response::Unavailable { reason: reason.to_owned() }
+            }
             Request::Reserve { table, count, at_least } => {
                 self.commit(Command::Reserve { table, count, at_least }).await
             }
             Request::GrantLease { instance, registration } => {
-                self.commit(Command::GrantLease { instance, registration }).await
+                let mut response =
+                    self.commit(Command::GrantLease { instance, registration }).await;
+                if let Response::LeaseGranted { incarnation, epoch, .. } = &mut response {
+                    match self.record_incarnation(*incarnation).await {
+                        Ok(recorded) => *epoch = recorded,
+                        Err(response) => return response,
+                    }
+                }
+                response
             }
             Request::EndLease { proxy, instance } => {
                 self.commit(Command::ReleaseLease { proxy, instance }).await
@@ -121,7 +144,7 @@ impl Context {
         }
     }
 
-    async fn commit(&self, command: Command) -> Response {
+    pub(crate) async fn commit(&self, command: Command) -> Response {
         if let Err(response) = self.check_version(&command).await {
             return response;
         }
@@ -184,28 +207,11 @@ impl Context {
         }
     }
 
-    /// A restarted leader resumes its term with a commit index that may be outdated. Acknowledged
-    /// entries may lie beyond it, so its first read waits until its whole log is applied.
-    async fn wait_for_restored_log(&self) -> Result<(), Response> {
-        let wait = || async {
-            let last = self.raft.metrics().borrow().last_log_index;
-            self.raft
-                .wait(Some(RAFT_LIMIT))
-                .applied_index_at_least(last, "restored log")
-                .await
-                .map(drop)
-        };
-        let applied = self.restored_log.get_or_try_init(wait).await;
-        applied.copied().map_err(|_| Response::Unavailable {
-            reason: "the restarted leader has not applied its log yet".to_owned(),
-        })
-    }
-
     /// Linearizable read barrier: waits until a majority confirms this node's leadership and all
     /// previously acknowledged entries are applied. The error is the response to send.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), Response> {
         match tokio::time::timeout(RAFT_LIMIT, self.raft.ensure_linearizable()).await {
-            Ok(Ok(_)) => self.wait_for_restored_log().await,
+            Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)))) => {
                 Err(not_leader(forward))
             }

@@ -2,11 +2,13 @@
 //! Only the leader serves watchers, so that they do not receive stale state.
 
 use crate::{service::Context, watch_feed::WatchUpdate};
+use futures_util::TryFutureExt;
 use openraft::ServerState;
 use shardline_meta_client::{
     codec::{Encoded, Message},
     frame::{FrameError, SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES},
     rpc::{Response, WatchEvent},
+    timeline::TimelineHistory,
     transport::Frames,
 };
 use shardline_model::{catalog::Catalog, id::Epoch};
@@ -24,7 +26,7 @@ impl Context {
         mut frames: Frames,
         from: Option<Epoch>,
     ) -> Result<(), FrameError> {
-        match self.confirm_leadership().await {
+        match self.confirm_leadership().and_then(|()| self.begin_timeline()).await {
             Ok(()) => {}
             Err(Response::NotLeader { leader }) => {
                 return send(&mut frames, &WatchEvent::Moved { leader }).await;
@@ -32,7 +34,9 @@ impl Context {
             Err(_) => return send(&mut frames, &WatchEvent::Moved { leader: None }).await,
         }
         let mut bell = self.machine.hub().subscribe();
-        let mut have = from;
+        // An epoch of this timeline may also be one that the service has lost.
+        let start = self.machine.with_state(|it| TimelineHistory::of(&it.catalog).last_start());
+        let mut have = from.filter(|from| start.is_none_or(|start| *from < start));
         while self.leads() {
             bell.borrow_and_update();
             match self.machine.hub().after(have) {

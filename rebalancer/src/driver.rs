@@ -17,7 +17,7 @@ use futures_util::future::BoxFuture;
 use job::JobRun;
 pub use movers::names_on_targets;
 use parking_lot::Mutex;
-use shardline_base::Shutdown;
+use shardline_base::{Admission, Shutdown};
 use shardline_cdc::ClusterBinlog;
 use shardline_meta_client::{
     MetaClient, ProposeError, RejectionKind,
@@ -31,7 +31,7 @@ use shardline_model::{
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState},
     schema::SchemaChange,
 };
-use shardline_mysql::account::{Account, Admission, Endpoint, endpoint};
+use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},

@@ -13,8 +13,8 @@ use crate::{
     record::{GroupRecord, PrimaryState},
 };
 use shardline_admin::server::place;
-use shardline_backend::gate::{Admission, ServerGate};
-use shardline_base::Shutdown;
+use shardline_backend::gate::ServerGate;
+use shardline_base::{Admission, Shutdown};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,

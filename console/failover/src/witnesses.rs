@@ -15,7 +15,7 @@ use shardline_admin::{
     server::{Server, number},
 };
 use shardline_base::Shutdown;
-use shardline_meta_client::generation::ClusterIdentity;
+use shardline_meta_client::generation::{ClusterIdentity, Generation};
 use shardline_model::{
     catalog::Catalog,
     id::{Epoch, ShardId},
@@ -114,21 +114,49 @@ const EXISTS: &str = "SELECT 1 FROM information_schema.tables \
 /// # Errors
 /// A query fails.
 pub async fn adopt_newer(catalog: &mut Catalog, server: &mut Server) -> Result<(), OperationError> {
-    let Some(cluster) = ClusterIdentity::of(catalog) else { return Ok(()) };
+    for (shard, record) in read_all(catalog, server).await? {
+        let all = Arc::make_mut(&mut catalog.records).entry(record::KIND.to_owned()).or_default();
+        if all.get(&shard.to_string()).is_none_or(|known| known.version < record.version) {
+            all.insert(shard.to_string(), record);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the versions of the records that a server has.
+///
+/// # Errors
+/// A query fails.
+pub async fn versions(
+    catalog: &Catalog,
+    server: &mut Server,
+) -> Result<Vec<(ShardId, Epoch)>, OperationError> {
+    Ok(read_all(catalog, server).await?.into_iter().map(|(id, it)| (id, it.version)).collect())
+}
+
+/// Whether a current catalog has lost this version of a shard's record.
+pub fn is_forgotten(catalog: &Catalog, shard: ShardId, version: Epoch) -> bool {
+    let known = catalog.records.get(record::KIND).and_then(|all| all.get(&shard.to_string()));
+    Generation::of(version.0) == Generation::of(catalog.epoch.0)
+        && known.is_some_and(|known| known.version < version)
+}
+
+async fn read_all(
+    catalog: &Catalog,
+    server: &mut Server,
+) -> Result<Vec<(ShardId, Record)>, OperationError> {
+    let Some(cluster) = ClusterIdentity::of(catalog) else { return Ok(Vec::new()) };
     if server.rows(EXISTS).await?.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let sql = format!(
         "SELECT shard, epoch, record FROM mysql.shardline_history WHERE cluster = x'{}'",
         hex(cluster.id.as_bytes())
     );
-    for row in server.texts(&sql).await? {
-        let [shard, epoch, text] = &row[..] else { continue };
-        let (name, version) = (ShardId(number(shard) as u32).to_string(), Epoch(number(epoch)));
-        let all = Arc::make_mut(&mut catalog.records).entry(record::KIND.to_owned()).or_default();
-        if all.get(&name).is_none_or(|known| known.version < version) {
-            all.insert(name, Record { version, text: text.as_str().into() });
-        }
-    }
-    Ok(())
+    let parse = |row: Vec<String>| {
+        let [shard, epoch, text] = &row[..] else { return None };
+        let record = Record { version: Epoch(number(epoch)), text: text.as_str().into() };
+        Some((ShardId(number(shard) as u32), record))
+    };
+    Ok(server.texts(&sql).await?.into_iter().filter_map(parse).collect())
 }

@@ -5,6 +5,7 @@ use shardline_failover::record::{self, GroupRecord};
 use shardline_meta_client::{
     codec::{Encoded, Message},
     generation::ClusterIdentity,
+    timeline,
 };
 use shardline_model::{
     catalog::{Catalog, Shard},
@@ -63,6 +64,11 @@ impl Urgency {
                 if OBSERVATIONS.contains(&kind.as_str()) =>
             {
                 Self::Deferred
+            }
+            Change::PutRecord { kind, name, .. }
+                if kind == timeline::KIND && name != timeline::INCARNATION =>
+            {
+                Self::Background
             }
             // No statement reaches a new primary before `EndHandover`.
             Change::NoteAudit(_) | Change::BeginHandover { .. } | Change::SetPrimary { .. } => {

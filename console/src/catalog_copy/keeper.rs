@@ -2,7 +2,8 @@
 
 use super::{
     backlog::{Backlog, Urgency},
-    ownership::{Conflict, StoredCopies, confirmed_epoch},
+    ownership::{Conflict, StoredCopies, confirmed_epoch, diverged_copy},
+    sequence_check,
     table::{self, CopyTable},
 };
 use futures_util::future::{BoxFuture, join_all};
@@ -11,15 +12,16 @@ use shardline_base::Shutdown;
 use shardline_meta_client::{
     CatalogGate, MetaClient,
     generation::{ClusterIdentity, Generation},
+    timeline::TimelineHistory,
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
-    id::Epoch,
+    id::{Epoch, ShardId},
 };
 use shardline_mysql::account::Account;
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -33,6 +35,8 @@ use tokio::{sync::watch, time::timeout};
 const HOLD_MAX: Duration = Duration::from_secs(2);
 /// Interval between checks of a shard's copy, and between attempts to write it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The same until the copy has been compared once, since clients wait for that.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of one attempt. It is long, since an abandoned write may keep its server thread.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 /// Reads whether commits need a replica, and how many are connected.
@@ -56,6 +60,8 @@ pub(crate) struct CopyKeeper {
     account: Account,
     backlog: watch::Sender<Backlog>,
     progress: watch::Sender<HashMap<ServerAddress, Progress>>,
+    /// The shards whose copies have been compared with the catalog.
+    compared: watch::Sender<BTreeSet<ShardId>>,
     /// Whether a shard had a copy while the catalog had no identity.
     is_contested: AtomicBool,
     conflict: watch::Sender<Option<Conflict>>,
@@ -95,6 +101,7 @@ impl CopyKeeper {
             account,
             backlog: watch::Sender::new(Backlog::new(&meta.catalog())),
             progress: watch::Sender::default(),
+            compared: watch::Sender::default(),
             is_contested: AtomicBool::new(false),
             conflict: watch::Sender::new(None),
         });
@@ -110,10 +117,12 @@ impl CopyKeeper {
         stop: Shutdown,
     ) -> Result<(), Conflict> {
         let mut conflict = self.conflict.subscribe();
+        let block = shardline_proxy::config::Limits::default().sequence_block;
         tokio::select! {
             () = stop.triggered() => {}
             _ = conflict.wait_for(Option::is_some) => {}
             () = self.write_all(&meta) => {}
+            () = sequence_check::run(&meta, &self.account, block) => {}
         }
         self.conflict.borrow().map_or(Ok(()), Err)
     }
@@ -139,11 +148,22 @@ impl CopyKeeper {
         }
     }
 
+    /// Waits, for a limited time, until a shard's copy has been compared with the catalog.
+    pub(super) async fn wait_until_compared(&self, shard: ShardId) -> Result<(), Conflict> {
+        if self.backlog.borrow().destinations().iter().any(|it| it.id == shard) {
+            let mut compared = self.compared.subscribe();
+            drop(timeout(HOLD_MAX, compared.wait_for(|all| all.contains(&shard))).await);
+        }
+        self.conflict.borrow().map_or(Ok(()), Err)
+    }
+
     /// Whether a snapshot comes from the service that sent the earlier catalogs.
     fn continues(&self, catalog: &Catalog) -> bool {
         let backlog = self.backlog.borrow();
         catalog.epoch >= backlog.received
             && Generation::of(catalog.epoch.0) == Generation::of(backlog.received.0)
+            && !TimelineHistory::of(catalog)
+                .differs_at(&TimelineHistory::of(&backlog.target), backlog.received)
             && ClusterIdentity::of(&backlog.target)
                 .is_none_or(|it| Some(it) == ClusterIdentity::of(catalog))
     }
@@ -215,6 +235,7 @@ impl CopyKeeper {
                 };
                 let newest = table.newest(&mut server).await?;
                 self.check_service(newest, meta).await?;
+                self.check_timeline(shard, &mut server, table, &target).await?;
                 if stored != Some(target.epoch) || newest < target.epoch {
                     self.write(shard, &mut server, table, &target).await?;
                 }
@@ -232,14 +253,37 @@ impl CopyKeeper {
                 }
                 Err(error) => self.report(shard, Progress::Stalled, &error.to_string()),
             }
-            let _ = timeout(CHECK_INTERVAL, backlog.changed()).await;
+            let is_compared = self.compared.borrow().contains(&shard.id);
+            let interval = if is_compared { CHECK_INTERVAL } else { FIRST_CHECK_INTERVAL };
+            let _ = timeout(interval, backlog.changed()).await;
         }
+    }
+
+    /// Fails if a shard's copy has changes that the catalog lacks, whatever their epochs. Once is
+    /// enough, since each later catalog [continues](Self::continues) this one.
+    async fn check_timeline(
+        &self,
+        shard: &Shard,
+        server: &mut Server,
+        table: &CopyTable,
+        catalog: &Catalog,
+    ) -> Result<(), OperationError> {
+        if self.compared.borrow().contains(&shard.id) {
+            return Ok(());
+        }
+        if let Some(epoch) = diverged_copy(table, server, catalog).await? {
+            self.conflict.send_replace(Some(Conflict::Outdated(epoch)));
+            return Err(OperationError::failed("catalog_copy", "the shard has another catalog"));
+        }
+        self.compared.send_if_modified(|all| all.insert(shard.id));
+        Ok(())
     }
 
     async fn connect(&self, shard: &Shard) -> Result<Server, OperationError> {
         let mut server = Server::connect(&shard.name, &shard.primary, &self.account).await?;
         server.run("SET autocommit = 1, lock_wait_timeout = 10").await?;
         if !table::exists(&mut server, "catalog_copy").await? {
+            self.compared.send_if_modified(|all| all.insert(shard.id));
             check_replicas(shard, &mut server).await?;
             for sql in ["CREATE DATABASE IF NOT EXISTS _shardline", table::CREATE] {
                 if !table::is_writable(&mut server).await? {

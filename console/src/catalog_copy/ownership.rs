@@ -1,19 +1,25 @@
 //! Checks that the shards belong to this metadata service, before anything acts on them.
 
-use super::{holders, table};
+use super::{
+    holders,
+    table::{self, CopyTable},
+};
 use futures_util::{StreamExt, stream};
 use shardline_admin::{
+    error::OperationError,
     exit::{ExitReason, Failure},
     secret,
     server::Server,
 };
+use shardline_failover::witnesses;
 use shardline_meta_client::{
     MetaClient,
     generation::{ClusterIdentity, Generation},
+    timeline::{TimelineHistory, have_diverged},
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
-    id::Epoch,
+    id::{Epoch, ShardId},
 };
 use shardline_mysql::account::Account;
 use std::{collections::BTreeMap, time::Duration};
@@ -47,9 +53,14 @@ pub(crate) enum Conflict {
 }
 
 /// The copies that a catalog's servers hold.
+#[derive(Default)]
 pub(super) struct StoredCopies {
     /// The newest epoch by cluster id.
     pub(super) newest: BTreeMap<String, Epoch>,
+    /// The epoch of a copy that is on another timeline than the catalog.
+    diverged: Option<Epoch>,
+    /// The versions of shards' records that the servers have witnessed.
+    witnessed: Vec<(ShardId, Epoch)>,
     /// Whether there are shards, and all their primaries responded.
     is_complete: bool,
 }
@@ -61,22 +72,48 @@ impl StoredCopies {
             Some(_) => holders(catalog).collect(),
             None => catalog.shards.values().collect(),
         };
-        let mut found = Self { newest: BTreeMap::new(), is_complete: !shards.is_empty() };
+        let mut found = Self { is_complete: !shards.is_empty(), ..Self::default() };
         let mut reads = Vec::new();
         for shard in shards {
             for address in shard.replicas.iter().chain([&shard.primary]) {
-                reads
-                    .push(async move { (*address == shard.primary, list(address, account).await) });
+                reads.push(async move {
+                    (*address == shard.primary, Self::of_server(catalog, address, account).await)
+                });
             }
         }
         let mut reads = stream::iter(reads).buffer_unordered(SERVERS_AT_ONCE);
         while let Some((is_primary, copies)) = reads.next().await {
             found.is_complete &= copies.is_some() || !is_primary;
-            for (cluster, epoch) in copies.into_iter().flatten() {
+            let copies = copies.unwrap_or_default();
+            found.diverged = found.diverged.max(copies.diverged);
+            found.witnessed.extend(copies.witnessed);
+            for (cluster, epoch) in copies.newest {
                 let newest = found.newest.entry(cluster).or_default();
                 *newest = epoch.max(*newest);
             }
         }
+        found
+    }
+
+    /// Returns as much as a server gives in time, if that includes its list of copies.
+    async fn of_server(
+        catalog: &Catalog,
+        address: &ServerAddress,
+        account: &Account,
+    ) -> Option<Self> {
+        let mut found = None;
+        let read = async {
+            let mut server = Server::connect("", address, account).await?;
+            let found =
+                found.insert(Self { newest: table::list(&mut server).await?, ..Self::default() });
+            if let Some(identity) = ClusterIdentity::of(catalog) {
+                found.witnessed = witnesses::versions(catalog, &mut server).await?;
+                let table = CopyTable::new(&identity.id, &account.password);
+                found.diverged = diverged_copy(&table, &mut server, catalog).await?;
+            }
+            Ok::<_, OperationError>(())
+        };
+        drop(tokio::time::timeout(READ_TIMEOUT, read).await);
         found
     }
 
@@ -85,6 +122,11 @@ impl StoredCopies {
         let Some(identity) = ClusterIdentity::of(catalog) else {
             return (!self.newest.is_empty()).then_some(Conflict::Blank);
         };
+        let forgotten =
+            self.witnessed.iter().find(|it| witnesses::is_forgotten(catalog, it.0, it.1));
+        if let Some(epoch) = self.diverged.or(forgotten.map(|it| it.1)) {
+            return Some(Conflict::Outdated(epoch));
+        }
         let newest = *self.newest.get(&identity.id)?;
         // The old service may have gone on between its recovery and the start of the first proxy.
         let is_earlier = Generation::of(newest.0) < Generation::of(catalog.epoch.0);
@@ -106,9 +148,19 @@ impl StoredCopies {
     }
 }
 
-async fn list(address: &ServerAddress, account: &Account) -> Option<BTreeMap<String, Epoch>> {
-    let read = async { table::list(&mut Server::connect("", address, account).await?).await };
-    tokio::time::timeout(READ_TIMEOUT, read).await.ok()?.ok()
+/// Returns the epoch of a server's copy, if that has changes that `catalog` will never have. A copy
+/// that cannot be decoded, or that a recovery has superseded, shows nothing.
+pub(super) async fn diverged_copy(
+    table: &CopyTable,
+    server: &mut Server,
+    catalog: &Catalog,
+) -> Result<Option<Epoch>, OperationError> {
+    if TimelineHistory::of(catalog).last_start().is_none() {
+        return Ok(None);
+    }
+    let Ok(copy) = table.decode(table.fetch(server).await?) else { return Ok(None) };
+    let is_comparable = Generation::of(copy.epoch.0) == Generation::of(catalog.epoch.0);
+    Ok((is_comparable && have_diverged(&copy, catalog)).then_some(copy.epoch))
 }
 
 /// Returns the epoch of the metadata service, if a majority confirms it.

@@ -1,4 +1,4 @@
-//! Derives the cluster's AUTO_INCREMENT sequences from the servers.
+//! Derives the cluster's AUTO_INCREMENT sequences from the servers. The copy does not have them.
 
 use shardline_admin::{
     dialect::Dialect,
@@ -6,7 +6,7 @@ use shardline_admin::{
     server::{Server, number},
 };
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, Table, TableKind},
     id::TableId,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
@@ -22,9 +22,7 @@ pub(crate) async fn raise(
     catalog: &Catalog,
     server: &mut Server,
 ) -> Result<(), OperationError> {
-    if Dialect::of_server(server).await? == Dialect::Mysql {
-        server.run("SET information_schema_stats_expiry = 0").await?;
-    }
+    disable_cached_statistics(server).await?;
     let (mut counters, mut unlisted) = (BTreeMap::new(), 0);
     for row in server.texts(COLUMNS).await? {
         let [database, name, column] = &row[..] else { continue };
@@ -41,7 +39,7 @@ pub(crate) async fn raise(
         let next = match counters.get(&table.id) {
             Some(counter) => *counter,
             // The server may already have the table under its next name.
-            None if super::checks::is_changing(catalog, table) => unlisted,
+            None if is_changing(catalog, table) => unlisted,
             // The server lacks the table, or its column is a plain one there.
             None if counter(server, &table.database, &table.name).await?.is_none() => continue,
             None => next_value(server, &table.database, &table.name, &column.name).await?,
@@ -52,8 +50,38 @@ pub(crate) async fn raise(
     Ok(())
 }
 
+/// Reads the next values of the tables that a sequence numbers, from a server that is in use. One
+/// locked or damaged table does not keep the others from being read.
+pub(crate) async fn of_distributed_tables(
+    catalog: &Catalog,
+    server: &mut Server,
+) -> Result<BTreeMap<TableId, Result<u64, OperationError>>, OperationError> {
+    disable_cached_statistics(server).await?;
+    server.run("SET autocommit = 1, lock_wait_timeout = 1").await?;
+    let mut all = BTreeMap::new();
+    for table in catalog.tables() {
+        let (database, name) = (&table.database, &table.name);
+        if !matches!(table.kind, TableKind::Single { .. })
+            && let Some(column) = table.auto_increment.and_then(|at| table.columns.get(at))
+        {
+            let next = next_value(server, database, name, &column.name).await;
+            if next.is_ok() || !matches!(counter(server, database, name).await, Ok(None)) {
+                all.insert(table.id, next);
+            }
+        }
+    }
+    Ok(all)
+}
+
+async fn disable_cached_statistics(server: &mut Server) -> Result<(), OperationError> {
+    match Dialect::of_server(server).await? {
+        Dialect::Mysql => server.run("SET information_schema_stats_expiry = 0").await,
+        Dialect::Mariadb => Ok(()),
+    }
+}
+
 /// Skips the values that only a lost primary or a relay log may have.
-pub(super) fn skip_unseen(sequences: &mut BTreeMap<TableId, u64>, catalog: &Catalog) {
+pub(crate) fn skip_unseen(sequences: &mut BTreeMap<TableId, u64>, catalog: &Catalog) {
     for table in catalog.tables() {
         if let Some(next) = sequences.get_mut(&table.id) {
             *next = shardline_operations::counters::past_margin(table, *next);
@@ -90,4 +118,9 @@ async fn counter(
         quote_string(name)
     );
     Ok(server.texts(&sql).await?.concat().first().map(|text| number(text)))
+}
+
+/// Whether the servers may have the table's old or its new definition.
+pub(crate) fn is_changing(catalog: &Catalog, table: &Table) -> bool {
+    catalog.schema_changes.values().any(|change| change.tables.contains(&table.id))
 }

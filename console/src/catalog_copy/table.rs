@@ -8,7 +8,7 @@
 use shardline_admin::{
     error::OperationError,
     secret,
-    server::{Server, number},
+    server::{RowValues, Server, number},
 };
 use shardline_base::chain;
 use shardline_meta_client::codec::{Encoded, Message};
@@ -176,13 +176,25 @@ impl CopyTable {
 
     /// Reads the newest catalog.
     pub(crate) async fn read(&self, server: &mut Server) -> Result<Catalog, OperationError> {
+        self.decode(self.fetch(server).await?)
+    }
+
+    /// Reads the rows for [`Self::decode`].
+    pub(super) async fn fetch(
+        &self,
+        server: &mut Server,
+    ) -> Result<Vec<RowValues>, OperationError> {
         let own = self.own_rows();
         let sql = format!(
             "SELECT epoch, base, is_last, body {own} AND epoch >= \
              (SELECT MAX(epoch) {own} AND base = 0 AND is_last) ORDER BY epoch, base, part"
         );
+        server.rows(&sql).await
+    }
+
+    pub(super) fn decode(&self, rows: Vec<RowValues>) -> Result<Catalog, OperationError> {
         let (mut catalog, mut entry, mut bytes) = (None, (0, 0), Vec::new());
-        for mut row in server.rows(&sql).await? {
+        for mut row in rows {
             let body = row.pop().flatten().and_then(|body| unseal_bytes(body, &self.secret));
             let [epoch, base, is_last] = [0, 1, 2].map(|at| {
                 row.get(at)

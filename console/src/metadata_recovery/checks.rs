@@ -6,15 +6,12 @@ use super::{
     primaries::LostPrimaries,
     servers::{ShardServer, ShardServers},
 };
-use crate::catalog_copy::table;
+use crate::catalog_copy::{sequences::is_changing, table};
 use shardline_admin::{
     error::OperationError,
     server::{Server, number},
 };
-use shardline_model::{
-    catalog::{Catalog, Table},
-    sql::quote_string,
-};
+use shardline_model::{catalog::Catalog, sql::quote_string};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -29,11 +26,6 @@ const QUIET_MAX: Duration = Duration::from_secs(3);
 const QUIET_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum number of tables that a finding names.
 const TABLES_SHOWN: usize = 10;
-
-/// Whether the servers may have the table's old or its new definition.
-pub(super) fn is_changing(catalog: &Catalog, table: &Table) -> bool {
-    catalog.schema_changes.values().any(|change| change.tables.contains(&table.id))
-}
 
 /// Checks every shard that holds data.
 pub(super) async fn run(

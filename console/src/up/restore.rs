@@ -1,7 +1,7 @@
 //! Point-in-time recovery into a new local cluster. The servers are loaded from an archive before
 //! anything else can use them, and the metadata service gets the catalog of that time.
 
-use crate::{catalog_copy::table, metadata_recovery::sequences};
+use crate::catalog_copy::{sequences, table};
 use shardline_admin::{
     exit::{ExitReason, Failure},
     server::Server,

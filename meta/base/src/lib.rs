@@ -24,3 +24,6 @@ pub use restart::{TaskPanic, last_panic, run_restarting};
 pub use shutdown::Shutdown;
 pub use tasks::{Policy, Tasks};
 pub use telemetry::{LogFormat, Telemetry, TelemetryConfig, TelemetryError};
+
+/// The pending verdict on a server; an error says why it must not be used.
+pub type Admission = std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;

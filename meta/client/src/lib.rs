@@ -25,6 +25,7 @@ pub mod job;
 pub mod mismatch;
 pub mod panic;
 pub mod pause;
+pub mod timeline;
 
 pub use client::MetaClient;
 pub use config::{ClientConfig, ClientTiming};

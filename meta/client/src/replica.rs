@@ -94,6 +94,9 @@ impl CatalogReplica {
         let catalog = Catalog::decode(version, &whole).map_err(|error| StreamGap::Undecodable {
             reason: crate::caller::error_chain(&error),
         })?;
+        if self.catalog.as_deref() == Some(&catalog) {
+            return Ok(ReplicaUpdate::Unchanged);
+        }
         Ok(self.advance(catalog))
     }
 

@@ -86,3 +86,17 @@ async fn a_long_read_stops_at_its_limit_in_bytes_and_never_at_nothing() {
     assert_eq!(log.limited_get_log_entries(4, 5).await.unwrap().len(), 1);
     assert_eq!(log.try_get_log_entries(0..5).await.unwrap().len(), 5);
 }
+
+#[tokio::test]
+async fn a_log_with_a_flipped_bit_does_not_open() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (mut log, _) = open(&folder);
+    log.blocking_append([entry(1, "a name to find")]).await.expect("appended");
+    drop(log);
+    let path = folder.path().join("log.redb");
+    let mut bytes = std::fs::read(&path).expect("the log");
+    let at = bytes.windows(14).position(|it| it == b"a name to find").expect("the entry");
+    bytes[at] ^= 2;
+    std::fs::write(&path, bytes).expect("written");
+    assert!(LogStore::open(&path).is_err());
+}

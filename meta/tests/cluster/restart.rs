@@ -78,3 +78,27 @@ async fn a_follower_that_lost_its_disk_gets_a_snapshot() {
     waiting.await.unwrap().unwrap();
     assert_eq!(fresh.catalog().cluster, "after");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_on_an_old_image_loses_no_change() {
+    let mut cluster = Cluster::start(3, Timing::default()).await;
+    let client = cluster.client().await;
+    client.propose(rename("before")).await.unwrap();
+    let leader = cluster.leader(&client).await;
+    let log = cluster.data_dir(leader).join("log.redb");
+    let image = std::fs::read(&log).unwrap();
+    client.propose(rename("after")).await.unwrap();
+    eventually("every node has the change", || async {
+        let status = client.cluster_status().await.ok()?;
+        status.nodes.iter().all(|it| it.matched_index == status.last_log_index).then_some(())
+    })
+    .await;
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    std::fs::write(&log, image).unwrap();
+    for id in 1..=3 {
+        cluster.start_node(id).await;
+    }
+    assert_eq!(cluster.client().await.catalog().cluster, "after");
+}

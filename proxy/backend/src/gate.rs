@@ -1,11 +1,9 @@
 //! The checks of a new connection that `read_only` cannot express. A shard without replicas starts
 //! writable whether or not it still has its data, and one that has lost data is writable for repair.
 
+use shardline_base::Admission;
 use shardline_model::{catalog::ServerAddress, id::ShardId};
-use std::{fmt::Debug, future::Future, pin::Pin, sync::Arc};
-
-/// The result of [`ServerGate::admit`]; an error explains why the server must not be used.
-pub type Admission = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
+use std::{fmt::Debug, sync::Arc};
 
 /// Decides whether a shard's server may be used.
 pub trait ServerGate: Debug + Send + Sync {

@@ -1,11 +1,12 @@
 //! Credentials, and how a server is reached with them.
 
+use shardline_base::Admission;
 use shardline_model::catalog::ServerAddress;
 use shardline_wire::{
     client::{Address, ClientTls, ConnectOptions},
     tls::Roots,
 };
-use std::{path::Path, pin::Pin, sync::Arc};
+use std::{path::Path, sync::Arc};
 
 /// The database account used to move rows.
 #[derive(Clone)]
@@ -40,9 +41,6 @@ pub fn endpoint(address: &ServerAddress, account: &Account) -> Endpoint {
     }
     Endpoint { options, gate: None }
 }
-
-/// The verdict on a server process; an error says why it must not be used.
-pub type Admission = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 /// The connection options for a server.
 #[derive(Clone)]

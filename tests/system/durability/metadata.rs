@@ -40,13 +40,13 @@ async fn check_later_changes(client: &mut Conn) -> Result<()> {
 }
 
 /// Waits until a process has failed, with `message` at the end of its log.
-async fn fails_with(process: &mut Process, message: &str) -> Result<()> {
+pub(super) async fn fails_with(process: &mut Process, message: &str) -> Result<()> {
     let status = process.ended(HANG).await?;
     ensure!(!status.success() && process.log_tail().contains(message), "{}", process.log_tail());
     Ok(())
 }
 
-fn variables(cluster: &Cluster, node: usize) -> Vec<(&'static str, String)> {
+pub(super) fn variables(cluster: &Cluster, node: usize) -> Vec<(&'static str, String)> {
     let nodes: Vec<_> =
         (1..).zip(&cluster.meta).map(|(id, it)| format!("{id}={}", it.address())).collect();
     vec![

@@ -24,6 +24,7 @@ mod large_transaction;
 mod lenient_tables;
 mod lost_primary;
 mod metadata;
+mod metadata_images;
 mod missed_schema_changes;
 mod nontransactional;
 mod overwrites;
