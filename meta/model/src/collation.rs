@@ -92,7 +92,7 @@ fn holds(charset: KeyCharset, character: char) -> bool {
 
 /// Returns the representative of all characters that equal `character` under `general_ci`. Its code
 /// point is their weight.
-pub(crate) fn fold(character: char) -> char {
+pub fn fold(character: char) -> char {
     let Ok(code) = u16::try_from(u32::from(character)) else { return REPLACEMENT };
     match GENERAL_CI.binary_search_by_key(&code, |(from, _)| *from) {
         Ok(found) => char::from_u32(u32::from(GENERAL_CI[found].1)).unwrap_or(REPLACEMENT),

@@ -59,3 +59,5 @@ mod validate;
 pub mod version;
 mod weights;
 pub mod zone;
+
+pub use collation::fold as general_ci_weight;

@@ -13,6 +13,7 @@ pub(super) mod freshness;
 pub(crate) mod multi_shard;
 pub(super) mod named_lock;
 pub(crate) mod old_values;
+pub(crate) mod savepoint_names;
 mod snapshots;
 pub(crate) mod statement_timestamp;
 mod step_savepoint;
@@ -535,7 +536,7 @@ fn quoted(name: &str) -> String {
 }
 
 fn same_name(one: &str, other: &str) -> bool {
-    one.to_lowercase() == other.to_lowercase()
+    one.eq_ignore_ascii_case(other)
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::{
         answer::{Protocol, Table},
         profile::Profile,
         statement::Statement,
-        transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_sql},
+        transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_names, savepoint_sql},
     },
     session::Session,
 };
@@ -57,19 +57,24 @@ impl Session {
                 return self.end_transaction(Verb::Rollback, chain, release, position).await;
             }
             SessionStatement::Savepoint { name } => {
+                let name = savepoint_names::canonical(&name, self.exec.mode);
                 if self.exec.transaction.savepoint(&name)? {
                     let name = self.exec.transaction.savepoint_name(&name);
                     self.exec.on_branches(&savepoint_sql(&name)).await?;
                 }
             }
             SessionStatement::RollbackTo { name } => {
-                self.exec.transaction.rollback_to(&name)?;
+                let missing = |_| SqlError::no_such_savepoint(&name);
+                let name = savepoint_names::canonical(&name, self.exec.mode);
+                self.exec.transaction.rollback_to(&name).map_err(missing)?;
                 self.exec.written.keep(self.exec.transaction.writers());
                 let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&rollback_to_sql(&name)).await?;
             }
             SessionStatement::ReleaseSavepoint { name } => {
-                self.exec.transaction.release_savepoint(&name)?;
+                let missing = |_| SqlError::no_such_savepoint(&name);
+                let name = savepoint_names::canonical(&name, self.exec.mode);
+                self.exec.transaction.release_savepoint(&name).map_err(missing)?;
                 let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&release_sql(&name)).await?;
             }

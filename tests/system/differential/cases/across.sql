@@ -107,6 +107,13 @@ SELECT id, g FROM ax WHERE id > 9000 ORDER BY id;
 DELETE FROM ax WHERE id > 9000 AND id IN (SELECT id + 9000 FROM ay WHERE id > 3);
 ROLLBACK TO here;
 SELECT id, g FROM ax WHERE id > 9000 ORDER BY id;
+-- Some servers take these two names for one savepoint.
+SAVEPOINT e;
+UPDATE ax SET g = g + 1 WHERE id > 9000;
+SAVEPOINT é;
+ROLLBACK TO É;
+ROLLBACK TO E;
+SELECT id, g FROM ax WHERE id > 9000 ORDER BY id;
 UPDATE ax SET id = id + 100 WHERE id > 9000;
 COMMIT;
 SELECT id, g FROM ax WHERE id > 9000 ORDER BY id;
