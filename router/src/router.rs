@@ -207,7 +207,7 @@ fn prefixed(
     let has_effects = |name: &Arc<crate::plan::TableName>| {
         catalog
             .table(&name.database, &name.table)
-            .is_some_and(|table| catalog.has_effects(table) || table.depends_on_session())
+            .is_some_and(|table| catalog.has_effects(table) || table.has_unstable_columns())
     };
     let sets_checks = (0..statement)
         .filter_map(|at| tokens.identifier(at))

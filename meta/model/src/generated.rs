@@ -2,6 +2,7 @@
 
 use crate::{
     catalog::{Column, Table},
+    replay::UNLOGGED_VARIABLES,
     sql::quote_identifier,
 };
 use data_encoding::HEXLOWER;
@@ -20,6 +21,9 @@ const DATE_OPERATIONS: [&str; 10] = [
     " interval ",
 ];
 
+/// A server computes a quotient to this many decimal places, even if it shows fewer.
+const QUOTIENT_DIGITS: u8 = 9;
+
 impl Table {
     /// Each generated column, with its expression as the servers print it.
     pub fn generated_columns(&self) -> impl Iterator<Item = (&Column, &str)> {
@@ -31,6 +35,23 @@ impl Table {
     pub fn depends_on_session(&self) -> bool {
         let mut all = self.details.iter().flat_map(|it| &it.constraints.generated);
         all.any(|(name, expression)| self.reads_time_zone(name, expression)) || self.parses_dates()
+    }
+
+    /// Whether computing a generated column again may give another value.
+    pub fn has_unstable_columns(&self) -> bool {
+        self.depends_on_session() || self.depends_on_opening_session()
+    }
+
+    /// Whether a generated column depends on a variable of the session that made the server open
+    /// the table, which need not be the one that writes.
+    pub fn depends_on_opening_session(&self) -> bool {
+        self.generated_columns().any(|(column, expression)| {
+            let mut variables = UNLOGGED_VARIABLES.iter().filter(|it| it.is_fixed_at_open);
+            variables.any(|it| {
+                expression.contains(it.operator)
+                    && (it.name != "div_precision_increment" || keeps_all_digits(column))
+            })
+        })
     }
 
     /// Whether a generated column makes a date of a string. The SQL mode decides which are valid.
@@ -51,6 +72,11 @@ impl Table {
         ["from_unixtime(", "unix_timestamp("].iter().any(|call| expression.contains(call))
             || timestamps.any(|it| it.name == name || reads_value(expression, &it.name))
     }
+}
+
+fn keeps_all_digits(column: &Column) -> bool {
+    let scale = column.column_type.split([',', ')']).nth(1).and_then(|it| it.parse::<u8>().ok());
+    !column.type_name().ends_with("int") && scale.is_none_or(|it| it >= QUOTIENT_DIGITS)
 }
 
 /// Whether an expression, as the servers print it, does more with a column than test it for NULL.

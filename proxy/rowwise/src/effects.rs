@@ -35,7 +35,7 @@ pub fn of_statement(
         return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
     }
     let tables: Vec<_> =
-        tables.filter(|table| catalog.has_effects(table) || table.depends_on_session()).collect();
+        tables.filter(|table| catalog.has_effects(table) || table.has_unstable_columns()).collect();
     tables.first()?;
     let mut analysis = Analysis::new(catalog, view.sql_mode);
     let assigned = |list: &[(usize, Vec<u8>)]| list.iter().map(|it| it.0).collect::<Vec<_>>();

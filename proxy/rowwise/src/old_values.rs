@@ -28,7 +28,7 @@ const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
 
 /// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
 pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
-    mode.is_mariadb() && table.depends_on_session()
+    mode.is_mariadb() && table.has_unstable_columns()
 }
 
 /// Whether SQL may name a generated column of a table that depends on the time zone.

@@ -478,3 +478,39 @@ async fn compensation_restores_dates_parsed_in_other_sql_modes() -> Result<()> {
     ensure!(sql::value(&mut client, "SELECT SUM(n) FROM d.t").await? == "400");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compensation_does_not_change_a_stored_quotient() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let (mut anchor, mut branch) =
+        (cluster.connect_shard("s1").await?, cluster.connect_shard("s2").await?);
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.other (id INT PRIMARY KEY) SINGLE ON s1",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, part DECIMAL(30, 12) AS (id / 7) STORED) SINGLE ON s2",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let insert = [
+        "SET div_precision_increment = 12",
+        "FLUSH TABLES",
+        "INSERT INTO d.t (id) VALUES (1)",
+        "FLUSH TABLES",
+    ];
+    sql::run(&mut branch, &insert).await?;
+    sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+    sql::run(&mut client, &["BEGIN", "INSERT INTO d.other VALUES (1)", "DELETE FROM d.t"]).await?;
+    ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+    sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+    wait::until("the row is restored exactly, or reported", HANG, async || {
+        let listed = sql::rows(&mut cluster.connect().await?, "SHOW TRANSACTIONS").await?;
+        let rows =
+            sql::rows(&mut cluster.connect_shard("s2").await?, "SELECT part FROM d.t").await?;
+        ensure!(
+            rows == [["0.142857142857"]] || listed.iter().any(|it| it[1] == "stuck"),
+            "{rows:?}"
+        );
+        Ok(())
+    })
+    .await
+}

@@ -2,7 +2,7 @@
 
 /// Reverts any of [`expression_settings`].
 pub const DEFAULT_EXPRESSION_SETTINGS: &str = "div_precision_increment = DEFAULT, \
-    default_week_format = DEFAULT, \
+    default_week_format = DEFAULT, lc_time_names = DEFAULT, \
     sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
 
 /// Without it, a difference of unsigned integers may be an error.
@@ -19,11 +19,13 @@ pub fn expression_settings() -> Vec<String> {
         .map(|it| format!("sql_mode = ('{}' {it})", super::SQL_MODE));
     let digits = (0..=30).map(|it| format!("div_precision_increment = {it}"));
     let weeks = (0..=7).map(|it| format!("default_week_format = {it}"));
+    let locales = (0..=110).map(|it| format!("lc_time_names = {it}"));
     modes
         .into_iter()
         .chain(digits)
         .chain(weeks)
         .chain(added)
         .chain([SIGNED_SUBTRACTION.to_owned()])
+        .chain(locales)
         .collect()
 }

@@ -169,8 +169,9 @@ impl HintLog<'_> {
         }
 
         if let Some(condition) = &rows.condition {
-            let filter =
-                if rows.zone() == zone && !table.parses_dates() { &differs } else { "TRUE" };
+            let is_predictable =
+                rows.zone() == zone && !table.parses_dates() && !table.depends_on_opening_session();
+            let filter = if is_predictable { &differs } else { "TRUE" };
             let sql = format!("{select} ({condition}) AND {filter}");
             // A condition can fail on a row that its statement never looked at.
             if self.add_query(rows.settings.clone(), &sql).await?.is_ok() {
