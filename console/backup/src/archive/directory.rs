@@ -221,6 +221,13 @@ impl ArchiveDir {
         self.write(&self.shard(shard).join(format!("log-{}.json", run.number)), run)
     }
 
+    /// Writes a run's record again if it is corrupt.
+    pub(super) fn repair_run(&self, shard: ShardId, run: &BinlogRun) -> Result<(), OperationError> {
+        let text = fs::read(self.shard(shard).join(format!("log-{}.json", run.number)));
+        let is_corrupt = text.is_ok_and(|it| checked_json::decode::<BinlogRun>(&it).is_err());
+        if is_corrupt { self.add_run(shard, run) } else { Ok(()) }
+    }
+
     /// Lists a run's binlog files, oldest first.
     pub(super) fn logs(&self, shard: ShardId, run: u32) -> Vec<PathBuf> {
         let folder = fs::read_dir(self.run_folder(shard, run)).into_iter().flatten().flatten();

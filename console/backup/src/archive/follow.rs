@@ -38,8 +38,8 @@ use std::{
 /// Interval between syncs to disk while events keep arriving.
 const SYNC_PAUSE: Duration = Duration::from_millis(200);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Interval between checks for transactions that the binlog lacks.
-const UNLOGGED_PAUSE: Duration = Duration::from_secs(10);
+/// Interval between checks for transactions that the binlog lacks, and for a damaged run record.
+const CHECK_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum time spent reading the rest of a former primary's binlog.
 const LAST_MAX: Duration = Duration::from_secs(5);
 /// Number of finished runs whose final position is remembered.
@@ -195,8 +195,11 @@ impl Follower {
                     }
                     listed = Instant::now();
                 }
-                if dialect == Dialect::Mysql && checked.elapsed() >= UNLOGGED_PAUSE {
-                    self.check_all_logged(shard, &copy.reached).await?;
+                if checked.elapsed() >= CHECK_PAUSE {
+                    self.place.repair_run(self.shard, &copy.run)?;
+                    if dialect == Dialect::Mysql {
+                        self.check_all_logged(shard, &copy.reached).await?;
+                    }
                     checked = Instant::now();
                 }
                 if replaced.is_none() && !self.is_primary(&shard.primary) {

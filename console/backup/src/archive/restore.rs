@@ -90,8 +90,11 @@ impl RecoveryPlan {
         let mut error = OperationError::not_found("archive in", folder.display());
         let (mut found, mut hints) = (Vec::new(), Vec::new());
         for place in ArchiveDir::at(folder)?.generations() {
-            if place.about()?.is_none() && place.ends()?.is_none() {
-                continue;
+            // A recovery needs nothing from the header.
+            match place.about() {
+                Ok(None) if place.ends()?.is_none() => continue,
+                Err(error) if error.code != "damaged" => return Err(error),
+                Ok(_) | Err(_) => {}
             }
             match at_ms.map_or_else(|| place.last(), |at_ms| place.point(at_ms)) {
                 Ok(point) => found.push((place, point)),
