@@ -5,7 +5,6 @@
 //! proxy that its metadata service is blank, outdated or replaced.
 
 mod backlog;
-pub(crate) mod client_gate;
 pub(crate) mod keeper;
 pub(crate) mod ownership;
 mod sequence_check;

@@ -21,22 +21,23 @@ use shardline_model::{
 };
 use shardline_mysql::account::Account;
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Mutex, watch},
+    time::timeout,
+};
 
 /// How long a catalog waits for the shards. Later ones do not wait until a write has succeeded,
 /// because they may be what repairs the shards.
 const HOLD_MAX: Duration = Duration::from_secs(2);
 /// Interval between checks of a shard's copy, and between attempts to write it.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The same until the copy has been compared once, since clients wait for that.
-const FIRST_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of one attempt. It is long, since an abandoned write may keep its server thread.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 /// Reads whether commits need a replica, and how many are connected.
@@ -60,8 +61,8 @@ pub(crate) struct CopyKeeper {
     account: Account,
     backlog: watch::Sender<Backlog>,
     progress: watch::Sender<HashMap<ServerAddress, Progress>>,
-    /// The shards whose copies have been compared with the catalog.
-    compared: watch::Sender<BTreeSet<ShardId>>,
+    /// The start of the last timeline in which each shard's copy was compared with the catalog.
+    compared: Mutex<HashMap<ShardId, Option<Epoch>>>,
     /// Whether a shard had a copy while the catalog had no identity.
     is_contested: AtomicBool,
     conflict: watch::Sender<Option<Conflict>>,
@@ -101,7 +102,7 @@ impl CopyKeeper {
             account,
             backlog: watch::Sender::new(Backlog::new(&meta.catalog())),
             progress: watch::Sender::default(),
-            compared: watch::Sender::default(),
+            compared: Mutex::default(),
             is_contested: AtomicBool::new(false),
             conflict: watch::Sender::new(None),
         });
@@ -146,15 +147,6 @@ impl CopyKeeper {
                 .iter()
                 .for_each(|shard| self.report(shard, Progress::Stalled, "the write is slow"));
         }
-    }
-
-    /// Waits, for a limited time, until a shard's copy has been compared with the catalog.
-    pub(super) async fn wait_until_compared(&self, shard: ShardId) -> Result<(), Conflict> {
-        if self.backlog.borrow().destinations().iter().any(|it| it.id == shard) {
-            let mut compared = self.compared.subscribe();
-            drop(timeout(HOLD_MAX, compared.wait_for(|all| all.contains(&shard))).await);
-        }
-        self.conflict.borrow().map_or(Ok(()), Err)
     }
 
     /// Whether a snapshot comes from the service that sent the earlier catalogs.
@@ -253,14 +245,11 @@ impl CopyKeeper {
                 }
                 Err(error) => self.report(shard, Progress::Stalled, &error.to_string()),
             }
-            let is_compared = self.compared.borrow().contains(&shard.id);
-            let interval = if is_compared { CHECK_INTERVAL } else { FIRST_CHECK_INTERVAL };
-            let _ = timeout(interval, backlog.changed()).await;
+            let _ = timeout(CHECK_INTERVAL, backlog.changed()).await;
         }
     }
 
-    /// Fails if a shard's copy has changes that the catalog lacks, whatever their epochs. Once is
-    /// enough, since each later catalog [continues](Self::continues) this one.
+    /// Fails if a shard's copy has changes that the catalog lacks, whatever their epochs.
     async fn check_timeline(
         &self,
         shard: &Shard,
@@ -268,14 +257,15 @@ impl CopyKeeper {
         table: &CopyTable,
         catalog: &Catalog,
     ) -> Result<(), OperationError> {
-        if self.compared.borrow().contains(&shard.id) {
+        let start = TimelineHistory::of(catalog).last_start();
+        if self.compared.lock().await.get(&shard.id) == Some(&start) {
             return Ok(());
         }
         if let Some(epoch) = diverged_copy(table, server, catalog).await? {
             self.conflict.send_replace(Some(Conflict::Outdated(epoch)));
             return Err(OperationError::failed("catalog_copy", "the shard has another catalog"));
         }
-        self.compared.send_if_modified(|all| all.insert(shard.id));
+        self.compared.lock().await.insert(shard.id, start);
         Ok(())
     }
 
@@ -283,7 +273,6 @@ impl CopyKeeper {
         let mut server = Server::connect(&shard.name, &shard.primary, &self.account).await?;
         server.run("SET autocommit = 1, lock_wait_timeout = 10").await?;
         if !table::exists(&mut server, "catalog_copy").await? {
-            self.compared.send_if_modified(|all| all.insert(shard.id));
             check_replicas(shard, &mut server).await?;
             for sql in ["CREATE DATABASE IF NOT EXISTS _shardline", table::CREATE] {
                 if !table::is_writable(&mut server).await? {

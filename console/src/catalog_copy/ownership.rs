@@ -15,7 +15,7 @@ use shardline_failover::witnesses;
 use shardline_meta_client::{
     MetaClient,
     generation::{ClusterIdentity, Generation},
-    timeline::{TimelineHistory, have_diverged},
+    timeline::{TimelineHistory, have_diverged, is_unconfirmed},
 };
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -23,9 +23,14 @@ use shardline_model::{
 };
 use shardline_mysql::account::Account;
 use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
 
-/// Timeout for reading a server's copies.
-const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeouts for listing a server's copies, and for reading one.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long [`check`] waits for a copy, and the interval between its attempts.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of servers that are read at once.
 const SERVERS_AT_ONCE: usize = 64;
 /// Timeout for the metadata service's newest catalog to arrive.
@@ -95,26 +100,27 @@ impl StoredCopies {
         found
     }
 
-    /// Returns as much as a server gives in time, if that includes its list of copies.
     async fn of_server(
         catalog: &Catalog,
         address: &ServerAddress,
         account: &Account,
     ) -> Option<Self> {
-        let mut found = None;
-        let read = async {
+        let list = async {
             let mut server = Server::connect("", address, account).await?;
-            let found =
-                found.insert(Self { newest: table::list(&mut server).await?, ..Self::default() });
-            if let Some(identity) = ClusterIdentity::of(catalog) {
-                found.witnessed = witnesses::versions(catalog, &mut server).await?;
-                let table = CopyTable::new(&identity.id, &account.password);
-                found.diverged = diverged_copy(&table, &mut server, catalog).await?;
-            }
-            Ok::<_, OperationError>(())
+            table::list(&mut server).await.map(|newest| (server, newest))
         };
-        drop(tokio::time::timeout(READ_TIMEOUT, read).await);
-        found
+        let (mut server, newest) = timeout(LIST_TIMEOUT, list).await.ok()?.ok()?;
+        let mut found = Self { newest, ..Self::default() };
+        if let Some(identity) = ClusterIdentity::of(catalog)
+            && found.newest.contains_key(&identity.id)
+        {
+            let versions = timeout(LIST_TIMEOUT, witnesses::versions(catalog, &mut server)).await;
+            found.witnessed = versions.ok()?.unwrap_or_default();
+            let table = CopyTable::new(&identity.id, &account.password);
+            let compare = diverged_copy(&table, &mut server, catalog);
+            found.diverged = timeout(READ_TIMEOUT, compare).await.ok()?.ok()?;
+        }
+        Some(found)
     }
 
     /// Compares them with a catalog that was current after they were read.
@@ -168,10 +174,55 @@ pub(super) async fn confirmed_epoch(meta: &MetaClient) -> Option<Epoch> {
     meta.cluster_status().await.ok().filter(|status| status.confirmed).map(|status| status.epoch)
 }
 
+/// Reads the copies. After a restart of the metadata service, only a copy shows that its catalog is
+/// current. Under an old one, dropped accounts would log in, and old retention periods would apply.
+async fn read_enough(
+    meta: &MetaClient,
+    account: &Account,
+) -> Result<(Catalog, StoredCopies), Failure> {
+    let deadline = Instant::now() + WAIT_MAX;
+    loop {
+        let catalog = Catalog::clone(&meta.catalog());
+        let copies = StoredCopies::read(&catalog, account).await;
+        let names = Vec::from_iter(holders(&catalog).map(|it| it.name.as_str())).join(", ");
+        if copies.is_complete
+            || !copies.newest.is_empty()
+            || names.is_empty()
+            || !is_unconfirmed(&catalog)
+        {
+            return Ok((catalog, copies));
+        }
+        if Instant::now() >= deadline {
+            let message = format!(
+                "the metadata service has restarted, and its catalog cannot be compared with a copy; \
+                 start a server of one of these shards, or check the backend password: {names}. If \
+                 all are lost, run `shardline cluster recover-metadata --force`"
+            );
+            return Err(Failure::new(ExitReason::Unavailable, message));
+        }
+        sleep(WAIT_INTERVAL).await;
+    }
+}
+
+/// Like [`check`], but waits for as long as the shards are down.
+pub(crate) async fn wait_and_check(meta: &MetaClient, account: &Account) -> Result<(), Failure> {
+    loop {
+        match read_enough(meta, account).await {
+            Ok(read) => return compare(meta, read).await,
+            Err(failure) => tracing::warn!(reason = failure.message, "waiting for the shards"),
+        }
+    }
+}
+
 /// Fails if the shards hold a catalog that the metadata service lacks. Changes nothing on them.
 pub(crate) async fn check(meta: &MetaClient, account: &Account) -> Result<(), Failure> {
-    let catalog = Catalog::clone(&meta.catalog());
-    let copies = StoredCopies::read(&catalog, account).await;
+    compare(meta, read_enough(meta, account).await?).await
+}
+
+async fn compare(
+    meta: &MetaClient,
+    (catalog, copies): (Catalog, StoredCopies),
+) -> Result<(), Failure> {
     if copies.conflict(&catalog).is_none() {
         copies.claim(meta, &catalog).await;
         return Ok(());
@@ -181,7 +232,7 @@ pub(crate) async fn check(meta: &MetaClient, account: &Account) -> Result<(), Fa
         let epoch = confirmed_epoch(meta).await?;
         meta.subscribe().wait_for(|known| *known >= epoch).await.ok().map(drop)
     };
-    if tokio::time::timeout(CATALOG_TIMEOUT, current).await != Ok(Some(())) {
+    if timeout(CATALOG_TIMEOUT, current).await != Ok(Some(())) {
         let message =
             "cannot compare the catalog with the shards: the metadata service has no leader";
         return Err(Failure::new(ExitReason::Unavailable, message));

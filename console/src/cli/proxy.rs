@@ -41,12 +41,11 @@ pub(super) fn run(arguments: &ProxyArguments) -> Result<(), Failure> {
             )
         })?;
         let copy = TaskGroup::new("catalog copy");
-        ownership::check(&meta, &config.account()).await?;
-        let keeper = nodes::start_catalog_copy(&copy, &meta, config.account()).await;
+        ownership::wait_and_check(&meta, &config.account()).await?;
+        nodes::start_catalog_copy(&copy, &meta, config.account()).await;
         let (proxy, admin, readiness) =
             (TaskGroup::new("proxy"), TaskGroup::new("admin"), Readiness::default());
-        let operations =
-            nodes::start_proxy(&proxy, config, meta.clone(), keeper, data.handle()).await?;
+        let operations = nodes::start_proxy(&proxy, config, meta.clone(), data.handle()).await?;
         let sibling = arguments.backups.as_ref().or(arguments.lease_file.as_ref());
         let saved = shardline_local::saved::SAVED;
         operations.set_saved_data_dir(&sibling.map_or(saved.into(), |it| it.with_file_name(saved)));

@@ -162,7 +162,7 @@ impl Cluster {
         if let Some(restored) = restored {
             restored.plant(&meta).await?;
         }
-        self.prepare_catalog(&meta, &seed, &account).await?;
+        self.prepare_catalog(running, &meta, &seed, &account).await?;
         let operations = self.start_proxy(running, &state, &account, meta.clone(), data).await?;
         // This process is the whole cluster, unless an older `shardline proxy` has joined it.
         if let Err(error) = operations.control.finalize_upgrade().await {
@@ -220,6 +220,7 @@ impl Cluster {
     /// Brings the catalog and the servers' roles up to date, before the proxy uses them.
     async fn prepare_catalog(
         &self,
+        running: &mut StartedComponents,
         meta: &Arc<MetaClient>,
         seed: &seed::Seed,
         account: &Account,
@@ -232,7 +233,10 @@ impl Cluster {
             let changes = pause_all(&meta.catalog());
             sow::propose(meta, changes).await?;
         }
-        set_up_groups(meta, account).await
+        set_up_groups(meta, account).await?;
+        let copy = running.copy.insert(TaskGroup::new("catalog copy"));
+        nodes::start_catalog_copy(copy, meta, login(account)).await;
+        Ok(())
     }
 
     async fn start_meta(
@@ -266,8 +270,6 @@ impl Cluster {
         meta: Arc<MetaClient>,
         data: &tokio::runtime::Handle,
     ) -> Result<Arc<Operations>, Failure> {
-        let copy = running.copy.insert(TaskGroup::new("catalog copy"));
-        let keeper = nodes::start_catalog_copy(copy, &meta, login(account)).await;
         let paths = tls::load_or_create(&self.folder)?;
         let backend =
             BackendAccount { user: account.user.clone(), password: account.password.clone() };
@@ -278,7 +280,7 @@ impl Cluster {
         config.extended_metadata = self.programs.is_mariadb();
         config.settings = Some(Arc::new(ClusterSettings::default()));
         let parts = running.proxy.insert(TaskGroup::new("proxy"));
-        nodes::start_proxy(parts, config, meta, keeper, data).await
+        nodes::start_proxy(parts, config, meta, data).await
     }
 
     /// Loads the demo if it is requested and not yet loaded. Returns text for the startup summary.

@@ -1,7 +1,7 @@
 //! Starts a metadata node, a proxy or an HTTP port. `shardline up` combines these components in one
 //! process; `shardline meta` and `shardline proxy` run them separately.
 
-use crate::catalog_copy::{client_gate::ClientGate, keeper::CopyKeeper};
+use crate::catalog_copy::keeper::CopyKeeper;
 use parking_lot::Mutex;
 use shardline_admin::{
     exit::{ExitReason, Failure},
@@ -248,23 +248,17 @@ pub fn roots(path: &Path) -> Result<Roots, Failure> {
 
 /// Starts copying the catalog to the shards. `parts` must outlive the proxy, which changes the
 /// catalog while it drains.
-pub(crate) async fn start_catalog_copy(
-    parts: &TaskGroup,
-    meta: &Arc<MetaClient>,
-    account: Account,
-) -> Arc<CopyKeeper> {
+pub async fn start_catalog_copy(parts: &TaskGroup, meta: &Arc<MetaClient>, account: Account) {
     let (keeper, epoch) = (CopyKeeper::install(meta, account), meta.catalog().epoch);
     parts.run("catalog copy", keeper.clone().run(meta.clone(), parts.shutdown().clone()));
     keeper.stored(epoch).await;
-    keeper
 }
 
 /// Builds and runs a proxy on the `data` runtime, and starts the cluster's background services.
-pub(crate) async fn start_proxy(
+pub async fn start_proxy(
     parts: &TaskGroup,
     mut config: ProxyConfig,
     meta: Arc<MetaClient>,
-    keeper: Arc<CopyKeeper>,
     data: &tokio::runtime::Handle,
 ) -> Result<Arc<Operations>, Failure> {
     let listen = config.listen;
@@ -277,7 +271,7 @@ pub(crate) async fn start_proxy(
         operations.add_certificate(certificate.clone());
     }
     config.operations = Some(operations.clone());
-    config.server_gate = Some(Arc::new(ClientGate { keeper, inner: supervisor.clone() }));
+    config.server_gate = Some(supervisor.clone());
     let built = data.spawn(config.build(meta.clone())).await;
     let proxy =
         built.map_err(|error| Failure::new(ExitReason::Failed, error))?.map_err(|error| {

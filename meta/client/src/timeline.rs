@@ -76,6 +76,16 @@ pub fn have_diverged(one: &Catalog, other: &Catalog) -> bool {
     TimelineHistory::of(one).differs_at(&TimelineHistory::of(other), one.epoch.min(other.epoch))
 }
 
+/// Whether the service has restarted, and no proxy has used it since. The start that follows a
+/// recovery does not count, since that has compared the catalog with the shards.
+pub fn is_unconfirmed(catalog: &Catalog) -> bool {
+    let checked = read::<SequenceCheck>(catalog, SEQUENCE_CHECK).restart;
+    let is_recovered = ClusterIdentity::of(catalog)
+        .and_then(|it| it.recovered_from)
+        .is_some_and(|from| checked <= from);
+    SequenceCheck::blocks_reservations(catalog) && !is_recovered
+}
+
 /// Returns the change that begins a timeline. It must be the next one.
 pub fn begin(catalog: &Catalog, id: u64, is_restart: bool) -> Option<Change> {
     let mut history = TimelineHistory::of(catalog);

@@ -49,11 +49,12 @@ async fn it_is_refused_after_its_epoch_has_passed_the_copy() -> Result<()> {
     cluster.proxies[0].restart().await?;
     fails_with(&mut cluster.proxies[0].process, "the shards hold a newer catalog").await?;
 
-    // The same holds if the proxy starts before the shard.
-    cluster.shards[0].process()?.freeze()?;
+    // A proxy that starts before the shard does nothing until it can compare.
+    cluster.shards[0].kill().await?;
     cluster.proxies[0].restart().await?;
-    tokio::time::sleep(std::time::Duration::from_secs(3)).await;
-    cluster.shards[0].process()?.thaw()?;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    ensure!(tokio::net::TcpStream::connect(cluster.proxies[0].address()).await.is_err());
+    cluster.shards[0].restart().await?;
     fails_with(&mut cluster.proxies[0].process, "the shards hold a newer catalog").await?;
 
     cluster.meta[0].process.kill().await?;
