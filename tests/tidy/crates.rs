@@ -51,7 +51,10 @@ const ALLOWED: [(&str, &str); 51] = [
     ("local", "BASE admin"),
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config syntax"),
-    ("import", "BASE wire binlog mysql codec replicate router ddl passthrough advisor syntax"),
+    (
+        "import",
+        "BASE wire binlog mysql codec replicate router ddl passthrough advisor syntax repair",
+    ),
     ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax repair"),
     ("failover", "BASE wire binlog mysql backend admin local backup repair"),
     ("monitor", "BASE wire admin local"),

@@ -241,13 +241,13 @@ impl Imports {
     /// Checks that cancelling an import would not drop the last copy of its databases.
     ///
     /// # Errors
-    /// The copy is complete, and the source is unreachable or lacks one of its tables.
+    /// The copy is complete, and the source is unreachable or lacks a part of it.
     pub async fn check_cancel(&self, id: u32) -> Result<(), OperationError> {
         let job = find(&self.control.catalog(), id)?;
         if !matches!(job.state, State::CatchingUp | State::Verifying | State::Ready) {
             return Ok(());
         }
-        let checked = self.importer.check_source_has_tables(&job.settings);
+        let checked = self.importer.check_source_is_whole(&job);
         let reason = match tokio::time::timeout(SOURCE_TIMEOUT, checked).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => error.to_string(),

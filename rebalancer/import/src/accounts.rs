@@ -1,9 +1,18 @@
 //! Imports the accounts that have privileges on the imported databases, with their password hashes.
-//! An account that the cluster already has stays as it is, and the import's own is not imported.
+//! They follow the source until the cutover. One that the cluster already had loses nothing, and the
+//! import's own is not imported.
 
-use crate::{Importer, dialect, error::Result, job::Job, server::Server};
+use crate::{
+    dialect,
+    error::{ImportError, Result},
+    job::{ImportedAccount, Job},
+    server::Server,
+    tracker::Tracker,
+};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
+use shardline_binlog::Family;
 use shardline_model::{
+    account::ACCOUNTS_VERSION,
     catalog::User,
     change::Change,
     pattern,
@@ -13,6 +22,10 @@ use shardline_model::{
 use shardline_router::lexer::TokenKind;
 use shardline_wire::auth::Sha2Verifier;
 use std::collections::BTreeSet;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// Maximum number of accounts that follow the source. The job lists them.
+const FOLLOWED_MAX: usize = 1_000;
 
 /// The accounts that servers and their packages create for themselves.
 const SYSTEM: [&str; 7] = [
@@ -54,7 +67,19 @@ impl GrantLine {
         })
     }
 
-    fn is_administrative(&self) -> bool {
+    /// Makes the database's name match only itself.
+    pub(crate) fn without_wildcards(mut self) -> Self {
+        if let Some((database, _)) = &mut self.scope
+            && let Some(start) =
+                self.head.strip_suffix(&format!("{}.*", quote_identifier(database)))
+        {
+            *database = database.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%");
+            self.head = format!("{start}{}.*", quote_identifier(database));
+        }
+        self
+    }
+
+    pub(crate) fn is_administrative(&self) -> bool {
         self.scope.as_ref().is_some_and(|(database, _)| database == "%")
             && self.privileges.iter().any(|it| ["ALL PRIVILEGES", "SUPER"].contains(&&**it))
     }
@@ -69,7 +94,8 @@ impl GrantLine {
 /// Builds an account from its plugin, its hash and its `SHOW CREATE USER`; the error says why not.
 fn account(name: &str, plugin: &str, hash: &[u8], create: &str) -> Result<User, String> {
     let mut user = User { name: name.to_owned(), ..User::default() };
-    user.admission.is_locked = create.contains(" ACCOUNT LOCK");
+    user.admission.is_locked =
+        [" ACCOUNT LOCK", " MAX_USER_CONNECTIONS -1"].iter().any(|it| create.contains(it));
     if create.contains(" REQUIRE SSL") {
         user.admission.requires = Requirement::Tls;
     } else if ["X509", "SUBJECT", "ISSUER", "CIPHER"]
@@ -99,80 +125,243 @@ fn account(name: &str, plugin: &str, hash: &[u8], create: &str) -> Result<User, 
     Ok(user)
 }
 
-/// Creates the source's accounts in the cluster.
-pub(crate) async fn import(
-    importer: &Importer,
-    (source, cluster): (&mut Server, &mut Server),
-    job: &mut Job,
-) -> Result<()> {
+/// An account of the source.
+struct SourceAccount {
+    name: String,
+    host: String,
+    /// Its grants that concern the import.
+    lines: Vec<GrantLine>,
+    /// What it is without them, or why it cannot be imported.
+    user: Result<User, String>,
+}
+
+/// The result of `SHOW GRANTS`.
+pub(crate) struct Grants {
+    pub(crate) lines: Vec<GrantLine>,
+    /// Whether MySQL's partial revokes take something away from them.
+    pub(crate) is_restricted: bool,
+}
+
+pub(crate) async fn read_grants(server: &mut Server, account: &str) -> Result<Grants> {
+    let shown = server.texts::<1>(&format!("SHOW GRANTS FOR {account}")).await?.concat();
+    let mut lines = Vec::from_iter(shown.iter().filter_map(|line| GrantLine::parse(line)));
+    if server.family() == Family::Mysql
+        && !server.is_shardline()
+        && server.value("SELECT 0 /*!80016 + @@global.partial_revokes */").await? == "1"
+    {
+        lines = lines.into_iter().map(GrantLine::without_wildcards).collect();
+    }
+    Ok(Grants { lines, is_restricted: shown.iter().any(|line| line.starts_with("REVOKE ")) })
+}
+
+/// Returns an account's roles, and its grants on the imported databases.
+async fn relevant_grants(server: &mut Server, account: &str, job: &Job) -> Result<Grants> {
+    let mut grants = read_grants(server, account).await?;
+    grants.lines.retain(|line| {
+        line.scope.is_none() || job.settings.databases.iter().any(|it| line.reaches(it))
+    });
+    Ok(grants)
+}
+
+/// Whether an account's password has expired, by a statement or by its age.
+async fn is_expired(source: &mut Server, name: &str, host: &str) -> Result<bool> {
+    let (table, is_marked, changed, days) = match source.family() {
+        _ if source.is_shardline() => return Ok(false),
+        Family::Mariadb => (
+            "global_priv",
+            "JSON_VALUE(priv, '$.password_last_changed') = 0",
+            "JSON_VALUE(priv, '$.password_last_changed')",
+            "NULLIF(JSON_VALUE(priv, '$.password_lifetime'), -1)",
+        ),
+        Family::Mysql => (
+            "user",
+            "password_expired = 'Y'",
+            "UNIX_TIMESTAMP(password_last_changed)",
+            "password_lifetime",
+        ),
+    };
+    let sql = format!(
+        "SELECT {is_marked} OR {changed} + 86400 * NULLIF(IFNULL({days}, @@default_password_lifetime), 0) \
+         < UNIX_TIMESTAMP() FROM mysql.{table} WHERE user = {} AND host = {}",
+        quote_string(name),
+        quote_string(host)
+    );
+    Ok(source.value(&sql).await? == "1")
+}
+
+/// Reads the accounts that have such grants, or that were imported.
+async fn read_all(source: &mut Server, tracker: &Tracker) -> Result<Vec<SourceAccount>> {
     let sql = "SELECT user, host, plugin, HEX(authentication_string) FROM mysql.user \
                WHERE host <> '' ORDER BY user, host <> '%', host";
-    let mut imported = BTreeSet::new();
+    let (mut all, job) = (Vec::new(), &tracker.job);
     for [name, host, plugin, hash] in source.texts(sql).await? {
-        let known = importer.meta.catalog().users.get(&name).cloned();
         if SYSTEM.contains(&&*name) || name == job.settings.source.user {
             continue;
         }
-        let (full, shown) =
-            (format!("{}@{}", quote_string(&name), quote_string(&host)), format!("{name}@{host}"));
-        let lines = source.texts(&format!("SHOW GRANTS FOR {full}")).await?;
-        let lines = lines.iter().filter_map(|[line]| GrantLine::parse(line));
-        let is_wanted = |line: &GrantLine| {
-            line.scope.is_none() || job.settings.databases.iter().any(|it| line.reaches(it))
-        };
-        let lines: Vec<GrantLine> = lines.filter(is_wanted).collect();
-        if lines.is_empty() {
+        let full = format!("{}@{}", quote_string(&name), quote_string(&host));
+        let Grants { lines, is_restricted } = relevant_grants(source, &full, job).await?;
+        if lines.is_empty() && job.accounts.get(&name).is_none_or(|known| known.host != host) {
             continue;
         }
-        if known.is_none() && lines.iter().any(GrantLine::is_administrative) {
-            job.leave_out("account", shown, "it is an administrator of the old server".into());
-            continue;
-        }
-        if imported.contains(&name) {
-            job.leave_out(
-                "account",
-                shown,
-                "an imported account gets the host %, and another of this name is imported".into(),
-            );
-            continue;
-        }
-        let create = source.value(&format!("SHOW CREATE USER {full}")).await?;
+        let create =
+            source.texts::<1>(&format!("SHOW CREATE USER {full}")).await?.concat().join(";");
         let hash = HEXUPPER_PERMISSIVE.decode(hash.as_bytes()).unwrap_or_default();
-        let user = account(&name, &plugin, &hash, &create);
-        let has_hash = |user: &User, known: &User| {
-            (&user.native_verifier, &user.sha2_verifier, user.ed25519_key)
-                == (&known.native_verifier, &known.sha2_verifier, known.ed25519_key)
-        };
-        match (user, known) {
-            // An earlier attempt created it, and may have been interrupted before its grants.
-            (Ok(user), Some(known)) if has_hash(&user, &known) => {}
-            (_, Some(_)) => {
-                job.note(format!(
-                    "The cluster already has the account {name}, which is unchanged."
-                ));
-                continue;
-            }
-            (Ok(user), None) => {
-                importer.meta.propose(Change::PutUser(user)).await?;
-            }
-            (Err(reason), None) => {
-                job.leave_out("account", shown, reason);
-                continue;
-            }
+        let mut user = account(&name, &plugin, &hash, &create);
+        if lines.iter().any(GrantLine::is_administrative) {
+            user = Err("it is an administrator of the old server".to_owned());
+        } else if is_restricted {
+            user = Err("it has partial revokes, which the cluster cannot enforce".to_owned());
         }
-        if host != "%" {
-            job.note(format!("The account {shown} can log in to the cluster from any host."));
+        if let Ok(user) = &mut user
+            && is_expired(source, &name, &host).await?
+        {
+            user.password_age.is_expired =
+                tracker.importer.meta.catalog().version >= ACCOUNTS_VERSION;
+            user.admission.is_locked |= !user.password_age.is_expired;
         }
-        grant(cluster, &name, &lines, job).await?;
-        imported.insert(name);
+        all.push(SourceAccount { name, host, lines, user });
     }
-    Ok(())
+    Ok(all)
 }
 
-async fn grant(cluster: &mut Server, user: &str, lines: &[GrantLine], job: &mut Job) -> Result<()> {
+/// Creates, changes and drops accounts in the cluster as on the source.
+pub(crate) async fn import(
+    (source, cluster): (&mut Server, &mut Server),
+    tracker: &mut Tracker,
+) -> Result<()> {
+    let all = read_all(source, tracker).await?;
+    for (name, ImportedAccount { host, is_own, .. }) in tracker.job.accounts.clone() {
+        if !all.iter().any(|it| it.name == name && it.host == host && it.user.is_ok()) {
+            if is_own {
+                cluster.run(format!("DROP USER IF EXISTS {}", quote_identifier(&name))).await?;
+            } else {
+                tracker.job.note(unfollowed_note(&name));
+            }
+            tracker.job.accounts.remove(&name);
+        }
+    }
+    let mut imported = BTreeSet::new();
+    for account in all {
+        let followed = tracker.job.accounts.get(&account.name);
+        if imported.contains(&account.name) || followed.is_some_and(|it| it.host != account.host) {
+            let reason =
+                "an imported account gets the host %, and another of this name is imported";
+            tracker.job.leave_out(
+                "account",
+                format!("{}@{}", account.name, account.host),
+                reason.into(),
+            );
+        } else if import_one(cluster, &account, tracker).await? {
+            imported.insert(account.name);
+        }
+    }
+    tracker.save().await
+}
+
+/// Returns whether the cluster has the account afterwards.
+async fn import_one(
+    cluster: &mut Server,
+    account: &SourceAccount,
+    tracker: &mut Tracker,
+) -> Result<bool> {
+    let SourceAccount { name, host, lines, user } = account;
+    let (known, job) = (tracker.importer.meta.catalog().users.get(name).cloned(), &mut tracker.job);
+    let hashes = |it: &User| (it.native_verifier.clone(), it.sha2_verifier.clone(), it.ed25519_key);
+    let user = match (user, known) {
+        (Ok(user), _) if job.accounts.contains_key(name) => user,
+        // Another import, or an earlier release, has created it.
+        (Ok(user), Some(known)) if hashes(user) == hashes(&known) => user,
+        (Ok(user), None) => user,
+        (_, Some(_)) => {
+            job.note(format!("The cluster already has the account {name}, which is unchanged."));
+            return Ok(false);
+        }
+        (Err(reason), None) => {
+            job.leave_out("account", format!("{name}@{host}"), reason.clone());
+            return Ok(false);
+        }
+    };
+    let grants = Vec::from_iter(lines.iter().map(|it| (&it.head, it.may_grant)));
+    let hash = Some(xxh3_64(serde_json::json!([user, grants]).to_string().as_bytes()));
+    let is_new = !tracker.importer.meta.catalog().users.contains_key(name);
+    let first = ImportedAccount { host: host.clone(), hash: None, is_own: is_new };
+    let before = job.accounts.get(name).cloned().unwrap_or(first);
+    if before.hash == hash {
+        return Ok(true);
+    }
+    if host != "%" {
+        job.note(format!("The account {name}@{host} can log in to the cluster from any host."));
+    }
+    if job.accounts.len() < FOLLOWED_MAX || job.accounts.contains_key(name) {
+        job.accounts.insert(name.clone(), before.clone());
+    } else {
+        job.note(format!("Only {FOLLOWED_MAX} accounts follow later changes on the source."));
+    }
+    if before.hash.is_some() && before.is_own {
+        replace(cluster, user, lines, tracker).await?;
+    } else {
+        if before.hash.is_some() {
+            job.note(unfollowed_note(name));
+        } else if before.is_own {
+            tracker.save().await?;
+            tracker.importer.meta.propose(Change::PutUser(user.clone())).await?;
+        }
+        grant(cluster, (&quote_identifier(name), name), lines, &mut tracker.job).await?;
+    }
+    tracker.job.accounts.entry(name.clone()).and_modify(|it| it.hash = hash);
+    Ok(true)
+}
+
+fn unfollowed_note(name: &str) -> String {
+    format!(
+        "The source has changed or dropped the account {name}, which this import did not create. Do the same in the cluster."
+    )
+}
+
+/// Changes an account in one step, so that its clients never lack a privilege that it keeps. The
+/// grants are prepared on a locked draft. One that an operator has dropped stays dropped.
+async fn replace(
+    cluster: &mut Server,
+    user: &User,
+    lines: &[GrantLine],
+    tracker: &mut Tracker,
+) -> Result<()> {
+    let meta = tracker.importer.meta.clone();
+    let Some(known) = meta.catalog().users.get(&user.name).cloned() else { return Ok(()) };
+    let name = format!("_shardline_import_{}", tracker.job.id);
+    let mut draft = User { name: name.clone(), ..User::clone(&known) };
+    draft.admission.is_locked = true;
+    meta.propose(Change::PutUser(draft)).await?;
+    let quoted = quote_identifier(&name);
+    for line in relevant_grants(cluster, &quoted, &tracker.job).await?.lines {
+        let (_, what) = line.head.split_once(' ').unwrap_or_default();
+        if let Some((_, scope)) = what.split_once(" ON ").filter(|_| line.may_grant) {
+            cluster.run(format!("REVOKE GRANT OPTION ON {scope} FROM {quoted}")).await?;
+        }
+        cluster.run(format!("REVOKE {what} FROM {quoted}")).await?;
+    }
+    grant(cluster, (&quoted, &user.name), lines, &mut tracker.job).await?;
+    let draft = tracker.importer.fresh_catalog().await?.users.remove(&name);
+    let mut user =
+        User { rights: draft.ok_or(ImportError::Superseded)?.rights.clone(), ..user.clone() };
+    user.admission.limits = known.admission.limits;
+    if known.admission.requires != Requirement::Nothing {
+        user.admission.requires = known.admission.requires.clone();
+    }
+    meta.propose(Change::PutUser(user)).await?;
+    Ok(meta.propose(Change::DropUser { name }).await.map(drop)?)
+}
+
+/// Grants `lines` to the quoted account `grantee`, on behalf of `user`.
+pub(crate) async fn grant(
+    cluster: &mut Server,
+    (grantee, user): (&str, &str),
+    lines: &[GrantLine],
+    job: &mut Job,
+) -> Result<()> {
     for line in lines {
         let option = if line.may_grant { " WITH GRANT OPTION" } else { "" };
-        match cluster.run(format!("{} TO {}{option}", line.head, quote_identifier(user))).await {
+        match cluster.run(format!("{} TO {grantee}{option}", line.head)).await {
             Err(error) if error.is_rejection() => {
                 let name = crate::job::shortened(format!("{} TO {user}", line.head));
                 job.leave_out("grant", name, error.to_string());
@@ -194,6 +383,10 @@ mod tests {
         assert_eq!(grant.head, "GRANT SELECT, SHOW VIEW ON `sh\\_op`.*");
         assert_eq!(grant.privileges, ["SELECT", "SHOW VIEW"]);
         assert!(grant.reaches("sh_op") && !grant.reaches("shxop"));
+        let literal = GrantLine::parse("GRANT SELECT ON `a_b`.* TO a").unwrap().without_wildcards();
+        assert!(
+            literal.reaches("a_b") && !literal.reaches("axb") && literal.head.contains("a\\_b")
+        );
         assert!(!GrantLine::parse("GRANT USAGE ON *.* TO `a`@`%`").unwrap().reaches("d"));
         assert_eq!(GrantLine::parse("GRANT `reader` TO `a`@`%`").unwrap().scope, None);
     }

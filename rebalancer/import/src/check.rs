@@ -126,11 +126,13 @@ impl Importer {
     /// Checks that the cluster's copy is not the last one.
     ///
     /// # Errors
-    /// The source is unreachable, or lacks a table of the copy.
-    pub async fn check_source_has_tables(&self, settings: &Settings) -> Result<()> {
-        let sides = self.sides(settings)?;
-        let copied = sides.cluster.open().await?.tables(&settings.databases).await?;
-        let present = sides.source.open().await?.tables(&settings.databases).await?;
+    /// The source is unreachable, has lost history, or lacks a table of the copy.
+    pub async fn check_source_is_whole(&self, job: &crate::job::Job) -> Result<()> {
+        let (sides, databases) = (self.sides(&job.settings)?, &job.settings.databases);
+        let mut source = sides.source.open().await?;
+        crate::source_history::check(&sides.source, &mut source, &job.checkpoint).await?;
+        let copied = sides.cluster.open().await?.tables(databases).await?;
+        let present = source.tables(databases).await?;
         match copied.iter().find(|copy| present.iter().all(|table| table.name != copy.name)) {
             Some(copy) => {
                 Err(ImportError::Blocked(format!("the source has no table {}", copy.name)))

@@ -9,6 +9,7 @@ use crate::{
     rehearsal,
     switch::{adopt_route, drop_triggers, settle},
     tracker::Tracker,
+    upkeep::Upkeep,
 };
 use shardline_base::BackoffConfig;
 use shardline_meta_client::job::{JobSet, Resumable, RunningJob, Takeover, Unfinished};
@@ -193,7 +194,7 @@ async fn advance(tracker: &mut Tracker) -> Result<()> {
 }
 
 async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
-    let mut alive_at = Instant::now();
+    let (mut alive_at, mut upkeep) = (Instant::now(), Upkeep::default());
     link.follow(tracker, POLL_INTERVAL).await?;
     loop {
         let checkpoint = &tracker.job.checkpoint;
@@ -202,6 +203,7 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
             link.sync_objects(tracker).await?;
             tracker.job.problem = None;
         }
+        Box::pin(upkeep.run(&mut link, tracker)).await?;
         let is_first = matches!(tracker.job.state, State::CatchingUp | State::Verifying);
         if tracker.job.checkpoint.is_suspect || is_first {
             tracker.job.state = if is_first { State::Verifying } else { tracker.job.state };
@@ -297,6 +299,11 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
     }
     if is_lost {
         tracker.job.note("The source was lost. Its events are disabled in the cluster.".to_owned());
+        if tracker.job.checkpoint.is_suspect || tracker.job.checkpoint.has_foreign_statements {
+            tracker
+                .job
+                .note("The copy may lack earlier changes too: a verification was due.".to_owned());
+        }
     }
     forget(tracker).await?;
     let job = &mut tracker.job;
@@ -311,7 +318,15 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
 async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
     let mut link = Link::open(tracker).await?;
     drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
-    link.catch_up(tracker).await?;
+    link.find_direct_writes(&mut tracker.job).await?;
+    match link.catch_up(tracker).await {
+        Err(ImportError::DirectWrites(_)) => {
+            tracker
+                .job
+                .note("The old server lacks the cluster's changes since those writes.".into());
+        }
+        done => done?,
+    }
     link.sync_objects(tracker).await?;
     let triggers = link.triggers_for_source(tracker).await?;
     link.create_triggers(&triggers, tracker).await

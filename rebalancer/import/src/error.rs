@@ -26,6 +26,13 @@ pub enum ImportError {
     /// The step is impossible until an operator acts. The text says how.
     #[error("{0}")]
     Blocked(String),
+    /// The follower would overwrite what only the old server has in this table.
+    #[error(
+        "a client has written to {0} on the old server, which therefore no longer follows the \
+         cluster; point that client at Shardline and repeat its writes there, then run \
+         `shardline import verify --repair`, which discards them on the old server"
+    )]
+    DirectWrites(String),
     /// Another error, and what was being done.
     #[error("cannot {0}: {1}")]
     While(String, Box<ImportError>),

@@ -5,6 +5,7 @@
 //! change that cannot be replayed exactly makes its tables be copied again.
 
 mod batch;
+mod direct_writes;
 mod orphans;
 mod reader;
 mod statement;
@@ -50,6 +51,9 @@ const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 #[derive(Default)]
 pub(crate) struct Follower {
     reader: Option<Reader>,
+    scan: Option<direct_writes::Scan>,
+    /// Whether the origin has logged no statement that may change an account since they were read.
+    pub(crate) has_current_accounts: bool,
     /// The sessions that work off the first backlog.
     writers: Option<Applier<Server>>,
     /// The shapes of the target's tables; `None` for a sequence.
@@ -59,6 +63,13 @@ pub(crate) struct Follower {
     mismatches: BTreeMap<Name, u32>,
     /// The tables and sequences that have changed since this was last cleared.
     pub(crate) changed: BTreeSet<Name>,
+}
+
+impl Follower {
+    /// Takes the sequences out of `changed`.
+    pub(crate) fn take_changed_sequences(&mut self) -> BTreeSet<Name> {
+        self.changed.extract_if(.., |name| matches!(self.shapes.get(name), Some(None))).collect()
+    }
 }
 
 impl Link {
@@ -77,7 +88,10 @@ impl Link {
         let (mut batch, mut wait) = (Batch::default(), wait);
         let mut reached = None::<Position>;
         while let Some(logged) = self.next_logged(tracker, std::mem::take(&mut wait)).await? {
-            let Logged { start, changes, statement, end, unix_s: logged_s } = logged;
+            let Logged { start, changes, statement, end, unix_s: logged_s, landmark } = logged;
+            if landmark.is_some() {
+                tracker.job.checkpoint.landmark = landmark;
+            }
             let unfit = self.add(&mut batch, &changes, &start, tracker).await?;
             if unfit.is_some() || statement.is_some() {
                 self.commit(std::mem::take(&mut batch), Some(start.clone()), tracker).await?;
@@ -92,6 +106,7 @@ impl Link {
                     }
                     None => Effect::Unknown,
                 };
+                self.follower.has_current_accounts &= effect == Effect::Elsewhere;
                 self.apply_effect(effect, statement.as_ref(), (&start, end), tracker).await?;
                 return Ok(true);
             }
@@ -214,6 +229,7 @@ impl Link {
                 None if checkpoint.overlaps_copy(&name, at) => {}
                 None => return Ok(Some(name)),
             }
+            batch.tables.insert(name.clone());
             self.follower.changed.insert(name);
         }
         tracker.job.checkpoint.is_suspect |= rows.iter().any(RowChange::lacks_generated_values);
@@ -239,13 +255,14 @@ impl Link {
             }
         } else if batch.rows > 0 {
             self.follower.writers = None;
+            self.protect_direct_writes(&Vec::from_iter(batch.tables.clone()), tracker).await?;
             self.target.run("BEGIN").await?;
             for sequences in batch.phases(|_| Destination::Unknown) {
                 for step in sequences.into_iter().flatten() {
                     self.target.run_step(step).await?;
                 }
             }
-            self.target.run("COMMIT").await?;
+            self.target.commit().await?;
         }
         reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
         Ok(())
@@ -265,7 +282,8 @@ impl Link {
 
     /// Copies tables again, and reads on from the checkpoint.
     pub(crate) async fn copy_anew(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
-        self.follower.reader = None;
+        self.protect_direct_writes(tables, tracker).await?;
+        (self.follower.reader, self.follower.scan) = (None, None);
         self.follower.shapes.clear();
         self.follower.changed.extend(tables.iter().cloned());
         self.recopy(tables, tracker).await
@@ -281,6 +299,9 @@ impl Link {
         let checkpoint = &mut tracker.job.checkpoint;
         match effect {
             Effect::Nothing => {}
+            Effect::Elsewhere => {
+                checkpoint.has_foreign_statements |= tracker.job.settings.follows_only
+            }
             Effect::Objects(kind, names) => {
                 checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
                 checkpoint.has_stale_list = true;
@@ -326,6 +347,7 @@ impl Link {
         else {
             return Ok(false);
         };
+        self.protect_direct_writes(tables, tracker).await?;
         self.follower.shapes.clear();
         let mut definitions = String::new();
         for table in tables {

@@ -10,7 +10,10 @@ use shardline_model::{
     import::{Side, SourceLogin},
     sql::quote_qualified,
 };
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 /// The kind of the records that hold a [`Job`], named by its id.
 pub const JOBS: &str = "import";
@@ -141,6 +144,10 @@ pub struct CopyProgress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recopied(pub Name, pub Position, pub Position);
 
+/// The start of a binlog event, and its timestamp.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Landmark(pub Position, pub u32);
+
 /// How far the target has followed the origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "ImportCheckpoint")]
@@ -164,6 +171,16 @@ pub struct Checkpoint {
     /// The tables that are being copied again, so that the target has only some of their rows.
     #[serde(default)]
     pub partial: BTreeSet<Name>,
+    /// The last event that was read and that begins a transaction or a file.
+    #[serde(default)]
+    pub landmark: Option<Landmark>,
+    /// Whether a standby's source has logged a write to another database as a statement. A trigger
+    /// or a view may lead from there to an imported table.
+    #[serde(default)]
+    pub has_foreign_statements: bool,
+    /// When a shard last returned from a loss of commits that has made the target suspect.
+    #[serde(default)]
+    pub last_loss: Option<Epoch>,
 }
 
 /// An object that the target does not have.
@@ -221,6 +238,23 @@ pub struct SwitchState {
     pub enabled_binlog: bool,
     /// For how long the last switch held statements, in milliseconds.
     pub pause_ms: Option<u64>,
+    /// How far the old server's binlog has been searched for clients' writes since the cutover.
+    #[serde(default)]
+    pub scanned_to: Option<Position>,
+    /// The tables that such writes have changed. `None` may be any.
+    #[serde(default)]
+    pub written_directly: BTreeSet<Option<Name>>,
+}
+
+/// An account of the source that the cluster has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportedAccount {
+    /// Its host on the source.
+    pub host: String,
+    /// A hash of its state there; `None` while it is being created.
+    pub hash: Option<u64>,
+    /// Whether this import has created it, and may therefore restrict or drop it.
+    pub is_own: bool,
 }
 
 /// An import.
@@ -247,6 +281,8 @@ pub struct Job {
     pub problem: Option<String>,
     /// The serial of the last request that was handled, and why that failed.
     pub answered: (u64, Option<String>),
+    #[serde(default)]
+    pub accounts: BTreeMap<String, ImportedAccount>,
 }
 
 /// What a cutover does to the old server.
@@ -358,6 +394,7 @@ impl Job {
             notes: Vec::new(),
             problem: None,
             answered: (0, None),
+            accounts: BTreeMap::new(),
         }
     }
 

@@ -13,6 +13,7 @@ mod row_text;
 mod shape;
 
 mod accounts;
+mod definers;
 mod dialect;
 mod objects;
 mod tables;
@@ -23,10 +24,12 @@ mod writer;
 mod copy;
 mod follow;
 mod link;
+mod source_history;
 mod verify;
 
 mod driver;
 mod switch;
+mod upkeep;
 
 pub mod check;
 pub mod rehearsal;

@@ -9,6 +9,7 @@ use crate::{
     job::{Checkpoint, CopyProgress, Name, ObjectKind, Recopied, State},
     objects::{self, KINDS, Pair},
     server::{Log, Server, Sides, other},
+    source_history,
     tables::{self, copy_order},
     tracker::Tracker,
     writer::{self, Destination},
@@ -45,9 +46,16 @@ impl Link {
                 sides.reader(job.origin).name
             )));
         }
+        if job.state != State::Preparing && job.origin == Side::Source {
+            source_history::check(&sides.source, &mut origin, &job.checkpoint).await?;
+        }
         let mut target = sides.writer(other(job.origin)).open().await?;
         if target.side == Side::Source {
             take_over(&mut target, job.id).await?;
+            if job.switch.made_read_only {
+                // It may have restarted.
+                target.run("SET GLOBAL read_only = 1").await?;
+            }
         }
         let dialect = target.dialect().await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
@@ -73,10 +81,10 @@ impl Link {
         kinds: &[ObjectKind],
         tracker: &mut Tracker,
     ) -> Result<()> {
-        let catalog = tracker.importer.fresh_catalog().await?;
+        tracker.importer.fresh_catalog().await?;
         let pair =
             Pair { origin: &mut self.origin, target: &mut self.target, dialect: &self.dialect };
-        objects::sync(pair, kinds, &mut tracker.job, &catalog).await
+        Box::pin(objects::sync(pair, kinds, &mut tracker.job, &tracker.importer.meta)).await
     }
 
     /// Replaces the objects that have changed on the origin.
@@ -89,13 +97,14 @@ impl Link {
         Ok(())
     }
 
-    /// Imports the accounts that the cluster lacks, if the operator asked for them.
+    /// Gives the cluster the source's current accounts, if the operator asked for them.
     pub(crate) async fn import_accounts(&mut self, tracker: &mut Tracker) -> Result<()> {
-        if !tracker.job.settings.with_accounts {
+        self.follower.has_current_accounts = true;
+        if !tracker.job.settings.with_accounts || self.origin.side != Side::Source {
             return Ok(());
         }
         let both = (&mut self.origin, &mut self.target);
-        let done = accounts::import(&tracker.importer, both, &mut tracker.job).await;
+        let done = Box::pin(accounts::import(both, tracker)).await;
         done.map_err(|error| error.during("import the accounts"))
     }
 
@@ -234,6 +243,7 @@ impl Link {
                 self.copy_table(name, Key::new(), writers, tracker).await?;
             }
         }
+        self.find_direct_writes(&mut tracker.job).await?;
         tracker.job.checkpoint.partial.retain(|name| !order.contains(name));
         let (until, recopied) = (self.log.end().await?, &mut tracker.job.checkpoint.recopied);
         recopied.retain(|Recopied(name, ..)| !order.contains(name));

@@ -5,12 +5,14 @@
 //! triggers while it follows, as it would fire them for changes that include their effects.
 
 use crate::{
+    definers,
     dialect::{self, Dialect},
     error::Result,
     job::{Job, LeftOut, Name, ObjectKind},
     server::Server,
 };
-use shardline_model::{catalog::Catalog, import::Side, sql::quote_string};
+use shardline_meta_client::MetaClient;
+use shardline_model::{import::Side, sql::quote_string};
 use shardline_router::{definer::Clauses, lexer::SqlMode, utf8_literal};
 use std::collections::BTreeSet;
 
@@ -184,22 +186,6 @@ impl Server {
     }
 }
 
-/// Chooses the definer that an object of the origin gets on the side `target`.
-pub(crate) fn choose_definer(object: &mut Object, target: Side, job: &mut Job, catalog: &Catalog) {
-    if target == Side::Source {
-        let is_recorded = matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event);
-        let recorded = job.switch.definers.iter().find(|(name, _)| *name == object.name);
-        if let Some((_, clause)) = recorded.filter(|_| is_recorded) {
-            object.set_definer(clause);
-        }
-    } else if let Some(user) = object.runs_as().filter(|user| !catalog.users.contains_key(user)) {
-        job.note(format!(
-            "The objects of {user} have no definer, as the cluster lacks that account."
-        ));
-        object.set_definer("");
-    }
-}
-
 /// Both sides, for [`sync`].
 pub(crate) struct Pair<'p> {
     pub(crate) origin: &'p mut Server,
@@ -228,7 +214,7 @@ pub(crate) async fn sync(
     pair: Pair<'_>,
     kinds: &[ObjectKind],
     job: &mut Job,
-    catalog: &Catalog,
+    meta: &MetaClient,
 ) -> Result<()> {
     let Pair { origin, target, dialect } = pair;
     let (mut missing, mut kept) = (Vec::new(), left_behind(target, job).await?);
@@ -257,7 +243,12 @@ pub(crate) async fn sync(
         for (kind, name, _) in missing {
             let created = async {
                 let mut object = origin.object(kind, &name).await?;
-                choose_definer(&mut object, target.side, job, catalog);
+                match target.side {
+                    Side::Source => definers::for_source(&mut object, job),
+                    Side::Cluster => {
+                        definers::for_cluster(&mut object, (origin, target), meta, job).await?
+                    }
+                }
                 target.create_object(&object, dialect).await
             };
             match created.await {

@@ -6,7 +6,7 @@ use crate::{
     job::{Position, Settings},
     zones::ZoneSearch,
 };
-use shardline_binlog::{Family, undo};
+use shardline_binlog::{Family, request::DumpFlags, undo};
 use shardline_model::{
     catalog::ServerAddress,
     import::{Side, SourceLogin},
@@ -15,6 +15,7 @@ use shardline_model::{
 use shardline_mysql::{
     account::{Account, Endpoint, endpoint},
     connection::{self, Connection, text},
+    stream::BinlogStream,
     version::status_statement,
 };
 use shardline_wire::{auth::sealed::unseal, tls::Roots};
@@ -147,6 +148,13 @@ impl Address {
         ImportError::Server { server: self.name.clone(), error }
     }
 
+    /// Opens a stream of its binlog.
+    pub(crate) async fn stream(&self, from: &Position) -> Result<BinlogStream, connection::Error> {
+        let start = shardline_binlog::Position { file: from.0.clone(), offset: from.1 };
+        BinlogStream::open(Connection::open(&self.endpoint).await?, DumpFlags::default(), &start)
+            .await
+    }
+
     /// Opens a session with the server's defaults.
     pub(crate) async fn open_plain(&self) -> Result<Server> {
         let failed = |error| match self.side {
@@ -195,6 +203,11 @@ impl Server {
 
     pub(crate) fn failed(&self, error: connection::Error) -> ImportError {
         ImportError::Server { server: self.name.clone(), error }
+    }
+
+    /// Whether it is a proxy of a cluster, and not a database server.
+    pub(crate) fn is_shardline(&self) -> bool {
+        self.connection.version().contains("-shardline-")
     }
 
     /// Opens another session on this side, which bypasses the cluster's proxy.

@@ -4,9 +4,10 @@
 //! The change of the route is the one atomic step. Whatever is done to a server before it is recorded
 //! first, and [`settle`] then gives each side the state that its role needs, also after a crash.
 
-mod counters;
+pub(crate) mod counters;
 
 use crate::{
+    definers,
     error::{ImportError, Result},
     job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
     link::Link,
@@ -53,6 +54,10 @@ pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
         job.checkpoint = Checkpoint { server_id, position, ..Checkpoint::default() };
         job.state = if route.serving == Side::Cluster { State::CutOver } else { State::Ready };
         (job.origin, job.lag_s, job.verification) = (route.serving, 0, None);
+        job.switch.written_directly.clear();
+        if route.serving == Side::Source && job.settings.with_accounts {
+            job.note("Changes to the cluster's accounts do not reach the old server.".to_owned());
+        }
     }
     tracker.save().await
 }
@@ -94,11 +99,11 @@ impl Link {
         &mut self,
         tracker: &mut Tracker,
     ) -> Result<Vec<Object>> {
-        let (mut triggers, catalog) = (Vec::new(), Default::default());
+        let mut triggers = Vec::new();
         for database in tracker.job.settings.databases.clone() {
             for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
                 let mut trigger = self.origin.object(ObjectKind::Trigger, &name).await?;
-                objects::choose_definer(&mut trigger, Side::Source, &mut tracker.job, &catalog);
+                definers::for_source(&mut trigger, &tracker.job);
                 triggers.push(trigger);
             }
         }
@@ -133,6 +138,9 @@ impl Link {
         let mut primary = self.sides.writer(self.origin.side).open().await?;
         let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
         if is_cutover {
+            if !force {
+                refuse_prepared_xa(&mut primary).await?;
+            }
             self.import_accounts(tracker).await?;
             self.record_definers(tracker).await?;
             enable_binlog(tracker).await?;
@@ -194,7 +202,17 @@ impl Link {
             tracker.save().await?;
             make_read_only(primary, tracker).await?;
         }
+        let is_cutover = self.target.side == Side::Cluster;
+        let mut primary_end = None;
+        if is_cutover && tracker.job.settings.primary.is_some() {
+            primary_end = Some(primary.binlog_status().await?.0);
+        }
         self.catch_up(tracker).await?;
+        if is_cutover && !primary.is_shardline() {
+            // A cluster's binlog has no savepoints, which mark the import's own writes.
+            let applied = tracker.job.checkpoint.position.clone();
+            tracker.job.switch.scanned_to = Some(primary_end.unwrap_or(applied));
+        }
         if tracker.job.checkpoint.has_stale_list || tracker.job.checkpoint.is_suspect {
             return check_ready(tracker, true, &[]).map(|()| false);
         }
@@ -202,7 +220,7 @@ impl Link {
         counters.carry(self, Some(&changed), tracker).await?;
         self.create_triggers(triggers, tracker).await?;
         // Without a rollback, nothing follows the cluster.
-        let is_last = self.target.side == Side::Cluster && tracker.job.settings.runs_to_end;
+        let is_last = is_cutover && tracker.job.settings.runs_to_end;
         let position = if is_last { Default::default() } else { next_log.end().await? };
         tracker.job.switch.next = Some((next_log.server_id, position));
         tracker.save().await?;
@@ -268,6 +286,25 @@ fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
     Err(ImportError::Blocked(reason))
 }
 
+/// The rows of an XA transaction that was prepared before the import are in neither the copy nor the
+/// binlog that it reads. Such a transaction stays, while those of other databases come and go.
+async fn refuse_prepared_xa(source: &mut Server) -> Result<()> {
+    let mut list = async || match source.rows("XA RECOVER").await {
+        Err(error) if error.is_rejection() => Ok(Vec::new()),
+        rows => rows,
+    };
+    let before = list().await?;
+    if !before.is_empty() {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        if list().await?.iter().any(|it| before.contains(it)) {
+            let text = "the old server has a prepared XA transaction, whose rows the copy may lack; \
+                        see XA RECOVER and end it, or pass --force";
+            return Err(ImportError::Blocked(text.to_owned()));
+        }
+    }
+    Ok(())
+}
+
 /// Whether clients may still write to the old server directly.
 async fn needs_read_only(
     source: &mut Server,
@@ -321,6 +358,15 @@ async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> 
         let events = origin.objects(&database, ObjectKind::Event).await?;
         let enabled = events.into_iter().filter(|(_, status)| status == "ENABLED");
         tracker.job.switch.paused_events.extend(enabled.map(|(name, _)| name));
+    }
+    if origin.side == Side::Source
+        && !tracker.job.switch.paused_events.is_empty()
+        && matches!(&*origin.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED")
+    {
+        tracker.job.switch.paused_events.clear();
+        let text =
+            "The old server's event scheduler is off, so its events stay disabled in the cluster.";
+        tracker.job.note(text.to_owned());
     }
     tracker.save().await?;
     for event in &tracker.job.switch.paused_events {

@@ -77,6 +77,7 @@ impl Link {
         // A change that raises the suspicion again may be in a table that is already compared.
         let is_conclusive = repairs || self.target.side == shardline_model::import::Side::Source;
         let was_suspect = is_conclusive && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
+        self.find_direct_writes(&mut tracker.job).await?;
         let verified = async {
             let names = |tables: Vec<crate::tables::Listed>| {
                 BTreeSet::from_iter(tables.into_iter().map(|it| it.name))
@@ -96,6 +97,7 @@ impl Link {
         verified?;
         if repairs {
             tracker.job.checkpoint.partial.clear();
+            tracker.job.switch.written_directly.clear();
         }
         tracker.job.verification = Some(Verification { at_unix_s: unix_s(), ..result });
         Ok(())
@@ -255,7 +257,7 @@ impl Link {
                 for row in &rows {
                     self.target.replace(shape, row.text()).await?;
                 }
-                self.target.run("COMMIT").await?;
+                self.target.commit().await?;
             }
             differences.push((key[0].clone(), kind));
         }

@@ -2,7 +2,12 @@
 
 use super::cluster;
 use anyhow::{Result, ensure};
-use shardline_tests::{import::Source, sql, timing::HANG, wait};
+use shardline_tests::{
+    import::{ImportCommand, Source, compare},
+    sql,
+    timing::HANG,
+    wait,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn start_reverse_replication_and_cancel_keep_last_copies() -> Result<()> {
@@ -40,4 +45,96 @@ async fn start_reverse_replication_and_cancel_keep_last_copies() -> Result<()> {
     ensure!(import.ends_with(5, "cancel 1 --yes").await?.contains("may be the last one"));
     ensure!(sql::value(&mut shard, "SELECT COUNT(*) FROM shop.t").await? == "1");
     import.ends_with(0, "cancel 1 --force --yes").await.map(drop)
+}
+
+const BALANCES: [&str; 3] = [
+    "CREATE DATABASE shop",
+    "CREATE TABLE shop.t (id INT PRIMARY KEY, balance INT)",
+    "INSERT INTO shop.t VALUES (1, 0)",
+];
+
+async fn wait_for_status(import: &ImportCommand, text: &str) -> Result<()> {
+    wait::until(text, HANG, || async {
+        let view = import.json("status 1").await?.to_string();
+        ensure!(view.contains(text), "{view}");
+        Ok(())
+    })
+    .await
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_source_on_an_old_disk_is_not_followed() -> Result<()> {
+        let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source.run(&BALANCES).await?;
+        import
+            .ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop")))
+            .await?;
+        if !source.is_mysql {
+            source.run(&["CREATE SEQUENCE shop.s NOCACHE"]).await?;
+            import.ends_with(0, "verify 1").await?;
+            source.run(&["DO NEXTVAL(shop.s), NEXTVAL(shop.s)"]).await?;
+        }
+        source.server.take_image()?;
+        // After a restart, both histories have a file of the same name and length.
+        source.server.kill().await?;
+        source.server.restart().await?;
+        source.run(&["INSERT INTO shop.t VALUES (2, 0)"]).await?;
+        wait::until("the copy follows", HANG, || import.ends_with(0, "verify 1")).await?;
+        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        source.server.restore_image().await?;
+        source.server.restart().await?;
+        source.run(&["INSERT INTO shop.t VALUES (3, 0)"]).await?;
+
+        wait_for_status(&import, "has lost history").await?;
+        ensure!(import.ends_with(5, "cancel 1 --yes").await?.contains("has lost history"));
+        import.ends_with(0, "cutover 1 --old-server lost --yes").await?;
+        let ids =
+            sql::rows(&mut cluster.connect().await?, "SELECT id FROM shop.t ORDER BY id").await?;
+        ensure!(ids == [["1"], ["2"]], "{ids:?}");
+        if !source.is_mysql {
+            ensure!(
+                sql::value(&mut cluster.connect().await?, "SELECT NEXTVAL(shop.s)").await? == "3"
+            );
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn direct_writes_to_the_old_server_are_not_overwritten() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source.run(&BALANCES).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
+        let own =
+            ["INSERT INTO shop.t VALUES (2, 0)", "ALTER TABLE shop.t ADD a DATETIME DEFAULT NOW()"];
+        source.run(&["FLUSH BINARY LOGS"]).await?;
+        sql::run(&mut client, &own).await?;
+        ensure!(!import.ends_with(0, "verify 1").await?.contains("cluster lacks"));
+
+        for change in [
+            "UPDATE shop.t SET balance = 1",
+            "ALTER TABLE shop.t ADD b DATETIME DEFAULT NOW()",
+            "TRUNCATE shop.t",
+        ] {
+            sql::run(&mut old, &["UPDATE shop.t SET balance = 100 WHERE id = 1"]).await?;
+            sql::run(&mut client, &[change]).await?;
+            wait_for_status(&import, "no longer follows").await?;
+            ensure!(
+                sql::value(&mut old, "SELECT balance FROM shop.t WHERE id = 1").await? == "100"
+            );
+            wait::until("the repair", HANG, || import.ends_with(0, "verify 1 --repair")).await?;
+            compare(&mut client, &mut old, "shop").await?;
+        }
+        ensure!(
+            import
+                .ends_with(0, "finish 1 --yes")
+                .await?
+                .contains("The cluster lacks what a client wrote")
+        );
+        Ok(())
+    }
 }

@@ -1,5 +1,6 @@
 //! Tests online imports from real servers, with the `shardline import` command.
 
+mod accounts;
 mod last_copy;
 mod life;
 mod obstacles;
@@ -42,6 +43,7 @@ async fn fill(source: &Source) -> Result<()> {
     let mut own = source.server.connect().await?;
     let statements = [
         "SET sql_mode = '', time_zone = '+00:00'",
+        "SET GLOBAL event_scheduler = ON",
         "CREATE DATABASE shop",
         "USE shop",
         "CREATE USER owner IDENTIFIED BY 'x' ACCOUNT LOCK",

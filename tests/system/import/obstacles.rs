@@ -67,7 +67,10 @@ async fn the_old_server_becomes_read_only_for_clients_that_still_use_it() -> Res
     let (start, mut root) =
         (format!("start {} --yes", source.arguments("shop")), cluster.connect().await?);
     let view = import.json(&start).await?;
-    ensure!(view["notes"].to_string().contains("The objects of owner have no definer"), "{view}");
+    ensure!(
+        view["notes"].to_string().contains("The objects of owner belong to the locked account"),
+        "{view}"
+    );
     import.ends_with(5, &start).await?;
     ensure!(import.ends_with(1, "cutover 1 --yes").await?.contains("cannot be made read-only"));
     let mut old = source.server.connect().await?;

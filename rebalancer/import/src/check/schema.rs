@@ -384,7 +384,7 @@ async fn check_objects(
                 .filter(|it| !catalog.users.contains_key(it) && !settings.with_accounts)
             {
                 let message = format!(
-                    "The cluster lacks the account {user}, so its objects would have no definer."
+                    "The cluster lacks the account {user}, so its objects would get a locked substitute."
                 );
                 report.add(
                     Warning,

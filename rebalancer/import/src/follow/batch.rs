@@ -12,7 +12,10 @@ use crate::{
 };
 use shardline_model::id::ShardId;
 use shardline_replicate::{change_set::ChangeSet, key::Key};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A row change as literals.
 pub(super) struct RowChange {
@@ -42,6 +45,7 @@ pub(super) struct Batch {
     cascades: Vec<(Tables, Vec<Step>)>,
     open: Tables,
     orphans: Orphans,
+    pub(super) tables: BTreeSet<Name>,
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }

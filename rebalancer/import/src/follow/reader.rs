@@ -3,20 +3,16 @@
 use super::batch::RowChange;
 use crate::{
     error::{ImportError, Result},
-    job::Position,
+    job::{Landmark, Position},
     server::Address,
     shape::Shape,
 };
 use shardline_binlog::{
     DecodeError, Decoder, Event, EventBody, TableMap, Transaction, TransactionCollector,
     control::{Checksum, Query},
-    request::DumpFlags,
     transaction::{CollectError, CollectProgress},
 };
-use shardline_mysql::{
-    connection::{Connection, Error},
-    stream::BinlogStream,
-};
+use shardline_mysql::{connection::Error, stream::BinlogStream};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::mpsc, task::JoinSet};
 
@@ -39,6 +35,7 @@ pub(super) struct Logged {
     pub(super) end: Option<Position>,
     /// When it was logged; `None` for a heartbeat.
     pub(super) unix_s: Option<u64>,
+    pub(super) landmark: Option<Landmark>,
 }
 
 /// A running binlog stream. Dropping it closes the stream.
@@ -55,6 +52,8 @@ struct Sequencer {
     position: Position,
     /// When the last event was logged.
     unix_s: Option<u64>,
+    /// The landmark for the next item.
+    landmark: Option<Landmark>,
     /// The items to pass on, each with its size.
     ready: Vec<(Logged, usize)>,
 }
@@ -73,21 +72,13 @@ impl Reader {
         from: &Position,
         databases: &[String],
     ) -> Result<Self> {
-        let start = shardline_binlog::Position { file: from.0.clone(), offset: from.1 };
-        let opened = async {
-            BinlogStream::open(
-                Connection::open(&origin.endpoint).await?,
-                DumpFlags::default(),
-                &start,
-            )
-            .await
-        };
-        let mut stream = opened.await.map_err(|error| origin.failed(error))?;
+        let mut stream = origin.stream(from).await.map_err(|error| origin.failed(error))?;
         let mut sequencer = Sequencer {
             databases: databases.to_vec(),
             collector: TransactionCollector::default(),
             position: from.clone(),
             unix_s: None,
+            landmark: None,
             ready: Vec::new(),
         };
         let ((sender, queue), mut task) = (mpsc::channel(QUEUED_MAX), JoinSet::new());
@@ -166,6 +157,7 @@ impl Sequencer {
             changes: Vec::new(),
             statement,
             end: end.map(|_| self.position.clone()),
+            landmark: self.landmark.take(),
             unix_s: None,
         }
     }
@@ -180,11 +172,14 @@ impl Sequencer {
         let is_heartbeat = matches!(event.body, EventBody::Heartbeat(_));
         let is_artificial = event.header.flags.is_artificial();
         self.unix_s = Some(event.header.timestamp.into());
+        self.landmark =
+            Landmark::of(&event.header, &self.position.0, offset).or(self.landmark.take());
         let wanted = |table: &TableMap| self.databases.iter().any(|it| **it == *table.database);
         match self.collector.push(event, &wanted) {
             Ok(CollectProgress::Transaction(part)) => self.add_part(part, offset),
             Ok(CollectProgress::File(rotate)) => {
                 // A transaction that is still open was cut off by a crash.
+                self.landmark = None;
                 self.collector.abandon();
                 self.position = Position(rotate.file.into(), rotate.position);
                 self.emit(None, Some(0));

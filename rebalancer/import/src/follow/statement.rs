@@ -18,6 +18,8 @@ const TEMPORAL: [&str; 3] = ["timestamp", "datetime", "time"];
 pub(super) enum Effect {
     /// It does not concern the imported databases.
     Nothing,
+    /// It writes rows, and names no imported database.
+    Elsewhere,
     /// Run it; it changes these tables.
     Replay(Vec<Name>),
     /// Copy these tables again, or drop them.
@@ -104,7 +106,9 @@ pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> 
         Subject::Nothing | Subject::EventStatus => return Effect::Nothing,
         Subject::Rows | Subject::Unknown => {
             let is_used = |name: &String| mentioned.iter().any(|it| it.0 == name.to_lowercase());
-            return if databases.iter().any(is_used) { Effect::Unknown } else { Effect::Nothing };
+            let other =
+                if matches!(subject, Subject::Rows) { Effect::Elsewhere } else { Effect::Nothing };
+            return if databases.iter().any(is_used) { Effect::Unknown } else { other };
         }
         Subject::Database { .. } => {
             let name = fold(&query.database);

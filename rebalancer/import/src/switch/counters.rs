@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Sessions on the shards that store single tables, whose counters are the servers' own.
 #[derive(Default)]
-pub(super) struct Counters(BTreeMap<ShardId, Server>);
+pub(crate) struct Counters(BTreeMap<ShardId, Server>);
 
 impl Counters {
     /// Advances all counters, or only those of the tables that have `changed` since that was done.
-    pub(super) async fn carry(
+    pub(crate) async fn carry(
         &mut self,
         link: &mut Link,
         changed: Option<&BTreeSet<Name>>,

@@ -1,0 +1,154 @@
+//! Finds the writes that clients still make on the old server after a cutover. The cluster lacks
+//! them, so the follower must not overwrite them.
+//!
+//! The old server's binlog has every write. The import's own transactions end with a savepoint, since
+//! its account may not set a server id. A write that commits during a batch is found only afterwards.
+
+use super::statement::{self, Effect};
+use crate::{
+    error::{ImportError, Result},
+    job::{Job, LISTED_MAX, Name, Position, Request},
+    link::Link,
+    server::Server,
+    tracker::Tracker,
+};
+use shardline_binlog::{DecodeError, Decoder, EventBody, control::Checksum};
+use shardline_model::import::Side;
+use shardline_mysql::{connection::Error, stream::BinlogStream};
+use std::collections::BTreeSet;
+
+const OWN_SAVEPOINT: &str = "shardline_import";
+
+/// An open stream of the old server's binlog.
+pub(super) struct Scan {
+    stream: BinlogStream,
+    decoder: Decoder,
+    /// The tables that the open transaction has changed. `None` may be any.
+    tables: BTreeSet<Option<Name>>,
+}
+
+impl Scan {
+    /// Reads from `at` to `end`, which are both between transactions.
+    async fn read(&mut self, mut at: Position, end: &Position, job: &mut Job) -> Result<(), Error> {
+        while at.precedes(end) {
+            match self.decoder.decode(self.stream.wait().await?).map(|event| event.body) {
+                Ok(EventBody::Rotate(next)) => at = Position(next.file.into(), next.position),
+                // The server does not send every event.
+                Ok(EventBody::Heartbeat(beat)) => at.1 = at.1.max(beat.position),
+                other => {
+                    at.1 = self.stream.offset();
+                    match other {
+                        Ok(body) => self.add(body, &at, job),
+                        Err(DecodeError::Unsupported { event: "XA_PREPARE", .. }) => {
+                            self.commit(&at, job)
+                        }
+                        Err(_) => {}
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, body: EventBody, at: &Position, job: &mut Job) {
+        let databases = &job.settings.databases;
+        match body {
+            EventBody::Payload(events) => {
+                events.into_iter().for_each(|it| self.add(it.body, at, job))
+            }
+            // Nontransactional changes, such as those of sequences, have no XID and no savepoint.
+            EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => self.tables.clear(),
+            EventBody::Query(query) if query.is("BEGIN") => self.tables.clear(),
+            EventBody::Query(query) if query.starts_with("SAVEPOINT") => {
+                self.tables
+                    .retain(|_| !String::from_utf8_lossy(&query.sql).contains(OWN_SAVEPOINT));
+            }
+            EventBody::Query(query)
+                if statement::effect(&query, databases, false) == Effect::Unknown =>
+            {
+                self.tables.insert(None);
+            }
+            EventBody::Rows(rows) => {
+                let name = Name(rows.table().database.to_string(), rows.table().table.to_string());
+                if databases.contains(&name.0) && !job.checkpoint.partial.contains(&name) {
+                    self.tables.insert(Some(name));
+                }
+            }
+            EventBody::Xid(_) => self.commit(at, job),
+            _ => {}
+        }
+    }
+
+    fn commit(&mut self, at: &Position, job: &mut Job) {
+        for table in std::mem::take(&mut self.tables) {
+            let table = table.filter(|_| job.switch.written_directly.len() < LISTED_MAX);
+            let name = table.as_ref().map_or("a table".to_owned(), Name::to_string);
+            if job.switch.written_directly.insert(table) {
+                tracing::warn!(import = job.id, table = name, %at, "a client writes to the old server");
+                job.note(format!(
+                    "The cluster lacks what a client wrote to {name} on the old server after the \
+                     cutover. The first such transaction ends at {at} of its binlog."
+                ));
+            }
+        }
+    }
+}
+
+impl Server {
+    /// Commits a transaction of the import.
+    pub(crate) async fn commit(&mut self) -> Result<()> {
+        match self.side {
+            Side::Source => self.run(format!("SAVEPOINT {OWN_SAVEPOINT}; COMMIT")).await,
+            Side::Cluster => self.run("COMMIT").await,
+        }
+    }
+}
+
+impl Link {
+    /// Records the direct writes so far, if the old server is the target.
+    pub(crate) async fn find_direct_writes(&mut self, job: &mut Job) -> Result<()> {
+        let from = job.switch.scanned_to.clone().filter(|_| self.target.side == Side::Source);
+        let Some(from) = from else { return Ok(()) };
+        let (end, address) =
+            (self.target.binlog_status().await?.0, self.sides.writer(Side::Source));
+        let scanned = async {
+            let mut scan = match self.follower.scan.take() {
+                Some(scan) => scan,
+                None => Scan {
+                    stream: address.stream(&from).await?,
+                    decoder: Decoder::new(Checksum::Crc32),
+                    tables: BTreeSet::new(),
+                },
+            };
+            scan.read(from.clone(), &end, job).await.map(|()| scan)
+        };
+        match scanned.await {
+            Ok(scan) if !end.precedes(&from) => self.follower.scan = Some(scan),
+            Ok(_) | Err(Error::Purged(_)) => job.note(format!(
+                "The old server's binlog from {from} is gone. Run `shardline import verify`."
+            )),
+            Err(error) => return Err(address.failed(error)),
+        }
+        job.switch.scanned_to = Some(end);
+        Ok(())
+    }
+
+    /// Fails if a client has written to one of these tables, unless the operator discards that.
+    pub(crate) async fn protect_direct_writes(
+        &mut self,
+        tables: &[Name],
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        Box::pin(self.find_direct_writes(&mut tracker.job)).await?;
+        let written = &tracker.job.switch.written_directly;
+        let is_written =
+            |name: &&Name| written.iter().any(|it| it.as_ref().is_none_or(|it| it == *name));
+        let Some(table) = tables.iter().find(is_written) else { return Ok(()) };
+        if let Some((_, Request::Verify { repair: true } | Request::Rollback { force: true })) =
+            tracker.pending()
+        {
+            return Ok(());
+        }
+        Err(ImportError::DirectWrites(table.to_string()))
+    }
+}

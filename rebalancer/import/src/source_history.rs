@@ -1,0 +1,66 @@
+//! Notices a source that has lost history, as on an older disk image. The copy is then the last one
+//! of the lost rows, so it is neither repaired nor dropped. A position alone does not show that,
+//! because the source writes other events at it.
+
+use crate::{
+    error::{ImportError, Result},
+    job::{Checkpoint, Landmark, Position},
+    server::{Address, Server},
+};
+use shardline_binlog::{EventHeader, EventKind};
+use shardline_mysql::connection::Error;
+
+/// The number of events that a stream may send before the one at its start.
+const OPENING_EVENTS_MAX: usize = 8;
+
+impl Landmark {
+    /// Describes an event that ends at `end` of `file`, if it begins a transaction or a file.
+    pub(crate) fn of(header: &EventHeader, file: &str, end: u64) -> Option<Self> {
+        use EventKind::{AnonymousGtid, MariadbGtid, MariadbGtidList, MysqlGtid, PreviousGtids};
+        let begins = matches!(
+            EventKind::from_byte(header.kind)?,
+            AnonymousGtid | MariadbGtid | MariadbGtidList | MysqlGtid | PreviousGtids
+        );
+        let start = end.checked_sub(header.length.into())?;
+        (begins && header.end != 0 && !header.flags.is_artificial())
+            .then(|| Self(Position(file.to_owned(), start), header.timestamp))
+    }
+}
+
+/// Fails if the source's binlog no longer leads to the checkpoint.
+pub(crate) async fn check(
+    address: &Address,
+    source: &mut Server,
+    checkpoint: &Checkpoint,
+) -> Result<()> {
+    let mut is_whole = !source.binlog_status().await?.0.precedes(&checkpoint.position);
+    if let Some(landmark) = checkpoint.landmark.as_ref().filter(|_| is_whole) {
+        is_whole = match has_event(address, landmark).await {
+            // A file that was purged in order says nothing.
+            Err(Error::Purged(_)) => {
+                source.texts("SHOW BINARY LOGS").await?.iter().all(|[file]| *file != landmark.0.0)
+            }
+            found => found.map_err(|error| address.failed(error))?,
+        };
+    }
+    if is_whole {
+        return Ok(());
+    }
+    Err(ImportError::Blocked(format!(
+        "{} has lost history: its binlog no longer leads to {}, so the copy may have rows that it \
+         lacks; keep the copy with `import cutover --old-server lost`, or drop it with \
+         `import cancel --force`",
+        address.name, checkpoint.position
+    )))
+}
+
+async fn has_event(address: &Address, landmark: &Landmark) -> Result<bool, Error> {
+    let mut stream = address.stream(&landmark.0).await?;
+    for _ in 0..OPENING_EVENTS_MAX {
+        let Ok(header) = EventHeader::decode(&stream.wait().await?) else { break };
+        if let Some(found) = Landmark::of(&header, &landmark.0.0, stream.offset()) {
+            return Ok(found == *landmark);
+        }
+    }
+    Ok(false)
+}
