@@ -1,31 +1,22 @@
-//! Imports the accounts that have privileges on the imported databases, with their password hashes.
-//! They follow the source until the cutover. One that the cluster already had loses nothing, and the
-//! import's own is not imported.
+//! Reads the source's accounts that have privileges on the imported databases, with their password
+//! hashes and grants. The import's own is not among them.
 
-use crate::{
-    dialect,
-    error::{ImportError, Result},
-    job::{ImportedAccount, Job},
-    server::Server,
-    tracker::Tracker,
-};
+mod apply;
+
+use crate::{dialect, error::Result, job::Job, server::Server, tracker::Tracker};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
 use shardline_binlog::Family;
 use shardline_model::{
     account::ACCOUNTS_VERSION,
     catalog::User,
-    change::Change,
     pattern,
     roles::Requirement,
     sql::{quote_identifier, quote_string},
 };
 use shardline_router::lexer::TokenKind;
 use shardline_wire::auth::Sha2Verifier;
-use std::collections::BTreeSet;
-use xxhash_rust::xxh3::xxh3_64;
 
-/// Maximum number of accounts that follow the source. The job lists them.
-const FOLLOWED_MAX: usize = 1_000;
+pub(crate) use apply::{grants_hash, import, set_grants};
 
 /// The accounts that servers and their packages create for themselves.
 const SYSTEM: [&str; 7] = [
@@ -190,17 +181,19 @@ async fn is_expired(source: &mut Server, name: &str, host: &str) -> Result<bool>
 }
 
 /// Reads the accounts that have such grants, or that were imported.
-async fn read_all(source: &mut Server, tracker: &Tracker) -> Result<Vec<SourceAccount>> {
+async fn read_all(source: &mut Server, tracker: &mut Tracker) -> Result<Vec<SourceAccount>> {
     let sql = "SELECT user, host, plugin, HEX(authentication_string) FROM mysql.user \
                WHERE host <> '' ORDER BY user, host <> '%', host";
-    let (mut all, job) = (Vec::new(), &tracker.job);
+    let (mut all, job) = (Vec::new(), &mut tracker.job);
     for [name, host, plugin, hash] in source.texts(sql).await? {
         if SYSTEM.contains(&&*name) || name == job.settings.source.user {
             continue;
         }
         let full = format!("{}@{}", quote_string(&name), quote_string(&host));
-        let Grants { lines, is_restricted } = relevant_grants(source, &full, job).await?;
-        if lines.is_empty() && job.accounts.get(&name).is_none_or(|known| known.host != host) {
+        let is_followed = job.accounts.get(&name).is_some_and(|known| known.host == host);
+        let Grants { mut lines, is_restricted } = relevant_grants(source, &full, job).await?;
+        lines.retain(|it| !(is_followed && (is_restricted || it.is_administrative())));
+        if lines.is_empty() && !is_followed {
             continue;
         }
         let create =
@@ -219,137 +212,17 @@ async fn read_all(source: &mut Server, tracker: &Tracker) -> Result<Vec<SourceAc
                 tracker.importer.meta.catalog().version >= ACCOUNTS_VERSION;
             user.admission.is_locked |= !user.password_age.is_expired;
         }
+        // Its objects still need it as their definer.
+        let known = tracker.importer.meta.catalog().users.get(&name).cloned();
+        if let (Err(reason), Some(known)) = (&user, known.filter(|_| is_followed)) {
+            job.leave_out("account", format!("{name}@{host}"), reason.clone());
+            let mut locked = User::clone(&known);
+            locked.admission.is_locked = true;
+            user = Ok(locked);
+        }
         all.push(SourceAccount { name, host, lines, user });
     }
     Ok(all)
-}
-
-/// Creates, changes and drops accounts in the cluster as on the source.
-pub(crate) async fn import(
-    (source, cluster): (&mut Server, &mut Server),
-    tracker: &mut Tracker,
-) -> Result<()> {
-    let all = read_all(source, tracker).await?;
-    for (name, ImportedAccount { host, is_own, .. }) in tracker.job.accounts.clone() {
-        if !all.iter().any(|it| it.name == name && it.host == host && it.user.is_ok()) {
-            if is_own {
-                cluster.run(format!("DROP USER IF EXISTS {}", quote_identifier(&name))).await?;
-            } else {
-                tracker.job.note(unfollowed_note(&name));
-            }
-            tracker.job.accounts.remove(&name);
-        }
-    }
-    let mut imported = BTreeSet::new();
-    for account in all {
-        let followed = tracker.job.accounts.get(&account.name);
-        if imported.contains(&account.name) || followed.is_some_and(|it| it.host != account.host) {
-            let reason =
-                "an imported account gets the host %, and another of this name is imported";
-            tracker.job.leave_out(
-                "account",
-                format!("{}@{}", account.name, account.host),
-                reason.into(),
-            );
-        } else if import_one(cluster, &account, tracker).await? {
-            imported.insert(account.name);
-        }
-    }
-    tracker.save().await
-}
-
-/// Returns whether the cluster has the account afterwards.
-async fn import_one(
-    cluster: &mut Server,
-    account: &SourceAccount,
-    tracker: &mut Tracker,
-) -> Result<bool> {
-    let SourceAccount { name, host, lines, user } = account;
-    let (known, job) = (tracker.importer.meta.catalog().users.get(name).cloned(), &mut tracker.job);
-    let hashes = |it: &User| (it.native_verifier.clone(), it.sha2_verifier.clone(), it.ed25519_key);
-    let user = match (user, known) {
-        (Ok(user), _) if job.accounts.contains_key(name) => user,
-        // Another import, or an earlier release, has created it.
-        (Ok(user), Some(known)) if hashes(user) == hashes(&known) => user,
-        (Ok(user), None) => user,
-        (_, Some(_)) => {
-            job.note(format!("The cluster already has the account {name}, which is unchanged."));
-            return Ok(false);
-        }
-        (Err(reason), None) => {
-            job.leave_out("account", format!("{name}@{host}"), reason.clone());
-            return Ok(false);
-        }
-    };
-    let grants = Vec::from_iter(lines.iter().map(|it| (&it.head, it.may_grant)));
-    let hash = Some(xxh3_64(serde_json::json!([user, grants]).to_string().as_bytes()));
-    let is_new = !tracker.importer.meta.catalog().users.contains_key(name);
-    let first = ImportedAccount { host: host.clone(), hash: None, is_own: is_new };
-    let before = job.accounts.get(name).cloned().unwrap_or(first);
-    if before.hash == hash {
-        return Ok(true);
-    }
-    if host != "%" {
-        job.note(format!("The account {name}@{host} can log in to the cluster from any host."));
-    }
-    if job.accounts.len() < FOLLOWED_MAX || job.accounts.contains_key(name) {
-        job.accounts.insert(name.clone(), before.clone());
-    } else {
-        job.note(format!("Only {FOLLOWED_MAX} accounts follow later changes on the source."));
-    }
-    if before.hash.is_some() && before.is_own {
-        replace(cluster, user, lines, tracker).await?;
-    } else {
-        if before.hash.is_some() {
-            job.note(unfollowed_note(name));
-        } else if before.is_own {
-            tracker.save().await?;
-            tracker.importer.meta.propose(Change::PutUser(user.clone())).await?;
-        }
-        grant(cluster, (&quote_identifier(name), name), lines, &mut tracker.job).await?;
-    }
-    tracker.job.accounts.entry(name.clone()).and_modify(|it| it.hash = hash);
-    Ok(true)
-}
-
-fn unfollowed_note(name: &str) -> String {
-    format!(
-        "The source has changed or dropped the account {name}, which this import did not create. Do the same in the cluster."
-    )
-}
-
-/// Changes an account in one step, so that its clients never lack a privilege that it keeps. The
-/// grants are prepared on a locked draft. One that an operator has dropped stays dropped.
-async fn replace(
-    cluster: &mut Server,
-    user: &User,
-    lines: &[GrantLine],
-    tracker: &mut Tracker,
-) -> Result<()> {
-    let meta = tracker.importer.meta.clone();
-    let Some(known) = meta.catalog().users.get(&user.name).cloned() else { return Ok(()) };
-    let name = format!("_shardline_import_{}", tracker.job.id);
-    let mut draft = User { name: name.clone(), ..User::clone(&known) };
-    draft.admission.is_locked = true;
-    meta.propose(Change::PutUser(draft)).await?;
-    let quoted = quote_identifier(&name);
-    for line in relevant_grants(cluster, &quoted, &tracker.job).await?.lines {
-        let (_, what) = line.head.split_once(' ').unwrap_or_default();
-        if let Some((_, scope)) = what.split_once(" ON ").filter(|_| line.may_grant) {
-            cluster.run(format!("REVOKE GRANT OPTION ON {scope} FROM {quoted}")).await?;
-        }
-        cluster.run(format!("REVOKE {what} FROM {quoted}")).await?;
-    }
-    grant(cluster, (&quoted, &user.name), lines, &mut tracker.job).await?;
-    let draft = tracker.importer.fresh_catalog().await?.users.remove(&name);
-    let mut user =
-        User { rights: draft.ok_or(ImportError::Superseded)?.rights.clone(), ..user.clone() };
-    user.admission.limits = known.admission.limits;
-    if known.admission.requires != Requirement::Nothing {
-        user.admission.requires = known.admission.requires.clone();
-    }
-    meta.propose(Change::PutUser(user)).await?;
-    Ok(meta.propose(Change::DropUser { name }).await.map(drop)?)
 }
 
 /// Grants `lines` to the quoted account `grantee`, on behalf of `user`.

@@ -130,7 +130,8 @@ impl Importer {
     pub async fn check_source_is_whole(&self, job: &crate::job::Job) -> Result<()> {
         let (sides, databases) = (self.sides(&job.settings)?, &job.settings.databases);
         let mut source = sides.source.open().await?;
-        crate::source_history::check(&sides.source, &mut source, &job.checkpoint).await?;
+        crate::source_history::check(&sides.source, &mut source, &mut job.checkpoint.clone())
+            .await?;
         let copied = sides.cluster.open().await?.tables(databases).await?;
         let present = source.tables(databases).await?;
         match copied.iter().find(|copy| present.iter().all(|table| table.name != copy.name)) {

@@ -299,6 +299,11 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
     }
     if is_lost {
         tracker.job.note("The source was lost. Its events are disabled in the cluster.".to_owned());
+        if tracker.job.checkpoint.has_lost_history {
+            tracker.job.note(
+                "The cluster lacks what the source has taken since it lost history.".to_owned(),
+            );
+        }
         if tracker.job.checkpoint.is_suspect || tracker.job.checkpoint.has_foreign_statements {
             tracker
                 .job

@@ -28,7 +28,7 @@ pub enum ImportError {
     Blocked(String),
     /// The follower would overwrite what only the old server has in this table.
     #[error(
-        "a client has written to {0} on the old server, which therefore no longer follows the \
+        "a client may have changed {0} on the old server, which therefore no longer follows the \
          cluster; point that client at Shardline and repeat its writes there, then run \
          `shardline import verify --repair`, which discards them on the old server"
     )]

@@ -255,12 +255,17 @@ impl Link {
             }
         } else if batch.rows > 0 {
             self.follower.writers = None;
-            self.protect_direct_writes(&Vec::from_iter(batch.tables.clone()), tracker).await?;
+            let tables = Vec::from_iter(batch.tables.clone());
+            self.protect_direct_writes(&tables, tracker).await?;
             self.target.run("BEGIN").await?;
             for sequences in batch.phases(|_| Destination::Unknown) {
                 for step in sequences.into_iter().flatten() {
                     self.target.run_step(step).await?;
                 }
+            }
+            // The batch may have waited for a client's locks. Now it holds them itself.
+            if let Err(error) = self.protect_direct_writes(&tables, tracker).await {
+                return self.target.run("ROLLBACK").await.and(Err(error));
             }
             self.target.commit().await?;
         }

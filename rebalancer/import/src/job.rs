@@ -174,6 +174,9 @@ pub struct Checkpoint {
     /// The last event that was read and that begins a transaction or a file.
     #[serde(default)]
     pub landmark: Option<Landmark>,
+    /// Whether the source lacked that event when it was last possible to tell.
+    #[serde(default)]
+    pub has_lost_history: bool,
     /// Whether a standby's source has logged a write to another database as a statement. A trigger
     /// or a view may lead from there to an imported table.
     #[serde(default)]
@@ -251,10 +254,13 @@ pub struct SwitchState {
 pub struct ImportedAccount {
     /// Its host on the source.
     pub host: String,
-    /// A hash of its state there; `None` while it is being created.
-    pub hash: Option<u64>,
-    /// Whether this import has created it, and may therefore restrict or drop it.
+    /// Whether this import has created it, and may therefore drop it or change how it logs in.
     pub is_own: bool,
+    /// Hashes of its password, its login restrictions and its grants on the source. Each part is
+    /// imported only when it changes there. `None` while the account is being created.
+    pub parts: Option<[u64; 3]>,
+    /// A hash of its grants in the cluster, as long as all of them are from this import.
+    pub granted: Option<u64>,
 }
 
 /// An import.
@@ -283,6 +289,10 @@ pub struct Job {
     pub answered: (u64, Option<String>),
     #[serde(default)]
     pub accounts: BTreeMap<String, ImportedAccount>,
+    /// The keys of the substitutes for definers, each with the quoted account that it stands for and
+    /// a hash of that one's grants.
+    #[serde(default)]
+    pub substitutes: BTreeMap<String, (String, u64)>,
 }
 
 /// What a cutover does to the old server.
@@ -395,6 +405,7 @@ impl Job {
             problem: None,
             answered: (0, None),
             accounts: BTreeMap::new(),
+            substitutes: BTreeMap::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::{
     accounts,
     copy::{CHUNK_ROWS, TableCopy},
+    definers::update_substitutes,
     dialect::Dialect,
     error::{ImportError, Result},
     follow::Follower,
@@ -35,8 +36,8 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) async fn open(tracker: &Tracker) -> Result<Self> {
-        let (job, sides) = (&tracker.job, tracker.importer.sides(&tracker.job.settings)?);
+    pub(crate) async fn open(tracker: &mut Tracker) -> Result<Self> {
+        let (sides, job) = (tracker.importer.sides(&tracker.job.settings)?, &mut tracker.job);
         let (mut origin, log) =
             (sides.reader(job.origin).open().await?, sides.log(job.origin).await?);
         let (now, before) = (log.server_id, job.checkpoint.server_id);
@@ -47,7 +48,7 @@ impl Link {
             )));
         }
         if job.state != State::Preparing && job.origin == Side::Source {
-            source_history::check(&sides.source, &mut origin, &job.checkpoint).await?;
+            source_history::check(&sides.source, &mut origin, &mut job.checkpoint).await?;
         }
         let mut target = sides.writer(other(job.origin)).open().await?;
         if target.side == Side::Source {
@@ -97,10 +98,11 @@ impl Link {
         Ok(())
     }
 
-    /// Gives the cluster the source's current accounts, if the operator asked for them.
+    /// Updates the cluster's substitutes for definers, and its accounts if the operator asked for them.
     pub(crate) async fn import_accounts(&mut self, tracker: &mut Tracker) -> Result<()> {
         self.follower.has_current_accounts = true;
-        if !tracker.job.settings.with_accounts || self.origin.side != Side::Source {
+        Box::pin(update_substitutes((&mut self.origin, &mut self.target), tracker)).await?;
+        if !tracker.job.settings.with_accounts {
             return Ok(());
         }
         let both = (&mut self.origin, &mut self.target);
@@ -116,7 +118,6 @@ impl Link {
             tables::define_database((&mut self.origin, &mut self.target), &self.dialect, database)
                 .await?;
         }
-        self.import_accounts(tracker).await?;
         self.sync_kinds(&[ObjectKind::Sequence], tracker).await?;
         let listed = self.origin.tables(&databases).await?;
         let rows = listed.iter().map(|table| table.rows).sum();
@@ -129,6 +130,8 @@ impl Link {
         for name in names {
             tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name).await?;
         }
+        // A grant on a column needs its table, and a routine its definer.
+        self.import_accounts(tracker).await?;
         use ObjectKind::{Function, Procedure, View};
         self.sync_kinds(&[Function, Procedure, View], tracker).await?;
         let (job, server_id) = (&mut tracker.job, self.log.server_id);

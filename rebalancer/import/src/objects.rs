@@ -163,7 +163,14 @@ impl Server {
             object.create = dialect::disabled(&object.create, &sql_mode);
             self.run(format!("SET time_zone = {}", quote_string(zone))).await?;
         }
-        let mut created = self.run_create(&object, dialect).await.map(|()| true);
+        let mut has_definer = true;
+        if let Some((clause, _)) = object.definer().filter(|_| self.side == Side::Source)
+            && definers::lacks_definer(self, &definers::account_of(clause)).await?
+        {
+            object.set_definer("");
+            has_definer = false;
+        }
+        let mut created = self.run_create(&object, dialect).await.map(|()| has_definer);
         if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
             object.set_definer("");
             created = self.run_create(&object, dialect).await.map(|()| false);

@@ -10,6 +10,8 @@ use crate::{
 use shardline_binlog::{EventHeader, EventKind};
 use shardline_mysql::connection::Error;
 
+/// The offset of a binlog file's first event.
+const FILE_START: u64 = 4;
 /// The number of events that a stream may send before the one at its start.
 const OPENING_EVENTS_MAX: usize = 8;
 
@@ -31,24 +33,35 @@ impl Landmark {
 pub(crate) async fn check(
     address: &Address,
     source: &mut Server,
-    checkpoint: &Checkpoint,
+    checkpoint: &mut Checkpoint,
 ) -> Result<()> {
     let mut is_whole = !source.binlog_status().await?.0.precedes(&checkpoint.position);
     if let Some(landmark) = checkpoint.landmark.as_ref().filter(|_| is_whole) {
         is_whole = match has_event(address, landmark).await {
             // A file that was purged in order says nothing.
             Err(Error::Purged(_)) => {
-                source.texts("SHOW BINARY LOGS").await?.iter().all(|[file]| *file != landmark.0.0)
+                !checkpoint.has_lost_history
+                    && source
+                        .texts("SHOW BINARY LOGS")
+                        .await?
+                        .iter()
+                        .all(|[file]| *file != landmark.0.0)
             }
             found => found.map_err(|error| address.failed(error))?,
         };
     }
+    checkpoint.has_lost_history = !is_whole;
     if is_whole {
+        if checkpoint.landmark.is_none() {
+            // The follower reports a binlog that cannot be read.
+            checkpoint.landmark = last_before(address, &checkpoint.position).await.unwrap_or(None);
+        }
         return Ok(());
     }
     Err(ImportError::Blocked(format!(
         "{} has lost history: its binlog no longer leads to {}, so the copy may have rows that it \
-         lacks; keep the copy with `import cutover --old-server lost`, or drop it with \
+         lacks, while its later writes are not copied; stop its clients and save what you need of both, \
+         then keep the copy with `import cutover --old-server lost`, or drop it with \
          `import cancel --force`",
         address.name, checkpoint.position
     )))
@@ -63,4 +76,20 @@ async fn has_event(address: &Address, landmark: &Landmark) -> Result<bool, Error
         }
     }
     Ok(false)
+}
+
+async fn last_before(
+    address: &Address,
+    Position(file, end): &Position,
+) -> Result<Option<Landmark>, Error> {
+    let (mut stream, mut last) = (address.stream(&Position(file.clone(), FILE_START)).await?, None);
+    while stream.offset() < *end {
+        let Ok(header) = EventHeader::decode(&stream.wait().await?) else { break };
+        match EventKind::from_byte(header.kind) {
+            Some(EventKind::Heartbeat | EventKind::HeartbeatV2) => break,
+            Some(EventKind::Rotate) if last.is_some() => break,
+            _ => last = Landmark::of(&header, file, stream.offset()).or(last),
+        }
+    }
+    Ok(last)
 }

@@ -144,6 +144,8 @@ impl Link {
             self.import_accounts(tracker).await?;
             self.record_definers(tracker).await?;
             enable_binlog(tracker).await?;
+        } else if !force {
+            self.refuse_starting_events(&tracker.job.settings.databases).await?;
         }
         pause_events(&mut primary, tracker).await?;
         let mut next_log = self.sides.log(self.target.side).await?;
@@ -230,6 +232,22 @@ impl Link {
             Err(ImportError::Superseded) => Ok(false),
             done => done.map(|_| true),
         }
+    }
+
+    async fn refuse_starting_events(&mut self, databases: &[String]) -> Result<()> {
+        if runs_events(&mut self.origin).await? || !runs_events(&mut self.target).await? {
+            return Ok(());
+        }
+        for database in databases {
+            let events = self.origin.objects(database, ObjectKind::Event).await?;
+            if let Some((name, _)) = events.iter().find(|(_, status)| status == "ENABLED") {
+                return Err(ImportError::Blocked(format!(
+                    "the old server would run event {name}, while the cluster's scheduler is off; \
+                     disable the event or the old server's scheduler, or pass --force"
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn record_definers(&mut self, tracker: &mut Tracker) -> Result<()> {
@@ -352,6 +370,10 @@ async fn enable_binlog(tracker: &mut Tracker) -> Result<()> {
         .map_err(|why| ImportError::Blocked(why).during("enable the cluster binlog for a rollback"))
 }
 
+async fn runs_events(server: &mut Server) -> Result<bool> {
+    Ok(!matches!(&*server.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED"))
+}
+
 /// Disables the origin's events, which no hold can stop.
 async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> {
     for database in tracker.job.settings.databases.clone() {
@@ -361,7 +383,7 @@ async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> 
     }
     if origin.side == Side::Source
         && !tracker.job.switch.paused_events.is_empty()
-        && matches!(&*origin.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED")
+        && !runs_events(origin).await?
     {
         tracker.job.switch.paused_events.clear();
         let text =

@@ -14,7 +14,8 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
         "CREATE SQL SECURITY INVOKER VIEW shop.own AS SELECT id FROM shop.t",
     ];
     source.run(&schema).await?;
-    let names = ["kept", "dropped", "revoked", "barred", "changed", "expired"];
+    let names =
+        ["kept", "dropped", "revoked", "barred", "changed", "expired", "barred_here", "cut_here"];
     for name in names {
         let create = format!("CREATE USER {name} IDENTIFIED BY 'secret'");
         source
@@ -45,8 +46,10 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
         ensure!(reads(name, "SELECT * FROM shop.t").await == (name != "expired"), "{name}");
     }
 
+    let own = ["ALTER USER barred_here ACCOUNT LOCK", "REVOKE SELECT ON shop.* FROM cut_here"];
+    sql::run(&mut cluster.connect().await?, &own).await?;
     let changes = [
-        "GRANT EXECUTE ON shop.* TO kept",
+        "GRANT EXECUTE ON shop.* TO kept, barred_here, cut_here",
         "DROP USER dropped",
         "REVOKE SELECT ON shop.* FROM revoked",
         "ALTER USER barred ACCOUNT LOCK",
@@ -68,5 +71,19 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
     ensure!(reads("kept", "CALL shop.of_administrator()").await);
     let status = "SELECT status FROM information_schema.events";
     ensure!(sql::value(&mut cluster.connect().await?, status).await? == "DISABLED");
+
+    let mut client = cluster.connect().await?;
+    let later = [
+        "CREATE USER only_here IDENTIFIED BY 'secret'",
+        "GRANT SELECT ON shop.* TO only_here",
+        "CREATE DEFINER = only_here VIEW shop.later AS SELECT id FROM shop.t",
+        "SET GLOBAL event_scheduler = OFF",
+        "ALTER EVENT shop.dormant ENABLE",
+    ];
+    source.run(&["ALTER EVENT shop.dormant DISABLE", "SET GLOBAL event_scheduler = ON"]).await?;
+    sql::run(&mut client, &later).await?;
+    let (code, _, messages) = import.output("rollback 1 --yes").await?;
+    ensure!(code != Some(0) && messages.contains("would run event"), "{messages}");
+    source.run(&["SELECT * FROM shop.later"]).await?;
     Ok(())
 }

@@ -89,6 +89,7 @@ mod slow {
         source.run(&["INSERT INTO shop.t VALUES (3, 0)"]).await?;
 
         wait_for_status(&import, "has lost history").await?;
+        source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE '2037-01-01'"]).await?;
         ensure!(import.ends_with(5, "cancel 1 --yes").await?.contains("has lost history"));
         import.ends_with(0, "cutover 1 --old-server lost --yes").await?;
         let ids =

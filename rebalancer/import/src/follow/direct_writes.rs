@@ -2,7 +2,7 @@
 //! them, so the follower must not overwrite them.
 //!
 //! The old server's binlog has every write. The import's own transactions end with a savepoint, since
-//! its account may not set a server id. A write that commits during a batch is found only afterwards.
+//! its account may not set a server id. Its nontransactional changes show by their SQL mode.
 
 use super::statement::{self, Effect};
 use crate::{
@@ -10,6 +10,7 @@ use crate::{
     job::{Job, LISTED_MAX, Name, Position, Request},
     link::Link,
     server::Server,
+    tables::copy_order,
     tracker::Tracker,
 };
 use shardline_binlog::{DecodeError, Decoder, EventBody, control::Checksum};
@@ -18,6 +19,8 @@ use shardline_mysql::{connection::Error, stream::BinlogStream};
 use std::collections::BTreeSet;
 
 const OWN_SAVEPOINT: &str = "shardline_import";
+/// The bits of NO_AUTO_VALUE_ON_ZERO and ALLOW_INVALID_DATES.
+const OWN_MODES: u64 = 1 << 19 | 1 << 25;
 
 /// An open stream of the old server's binlog.
 pub(super) struct Scan {
@@ -56,9 +59,13 @@ impl Scan {
             EventBody::Payload(events) => {
                 events.into_iter().for_each(|it| self.add(it.body, at, job))
             }
-            // Nontransactional changes, such as those of sequences, have no XID and no savepoint.
             EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => self.tables.clear(),
             EventBody::Query(query) if query.is("BEGIN") => self.tables.clear(),
+            EventBody::Query(query) if query.is("COMMIT") => {
+                let mode = query.status.sql_mode;
+                self.tables.retain(|_| mode & OWN_MODES != OWN_MODES);
+                self.commit(at, job);
+            }
             EventBody::Query(query) if query.starts_with("SAVEPOINT") => {
                 self.tables
                     .retain(|_| !String::from_utf8_lossy(&query.sql).contains(OWN_SAVEPOINT));
@@ -124,9 +131,10 @@ impl Link {
         };
         match scanned.await {
             Ok(scan) if !end.precedes(&from) => self.follower.scan = Some(scan),
-            Ok(_) | Err(Error::Purged(_)) => job.note(format!(
-                "The old server's binlog from {from} is gone. Run `shardline import verify`."
-            )),
+            Ok(_) | Err(Error::Purged(_)) => {
+                job.note(format!("The old server's binlog from {from} is gone, so a client may have written to any table."));
+                job.switch.written_directly.insert(None);
+            }
             Err(error) => return Err(address.failed(error)),
         }
         job.switch.scanned_to = Some(end);
@@ -141,6 +149,12 @@ impl Link {
     ) -> Result<()> {
         Box::pin(self.find_direct_writes(&mut tracker.job)).await?;
         let written = &tracker.job.switch.written_directly;
+        if written.is_empty() {
+            return Ok(());
+        }
+        // A change may cascade to other tables.
+        let tables =
+            copy_order(&tracker.importer.catalog(), &tracker.job.settings.databases, tables);
         let is_written =
             |name: &&Name| written.iter().any(|it| it.as_ref().is_none_or(|it| it == *name));
         let Some(table) = tables.iter().find(is_written) else { return Ok(()) };
