@@ -150,6 +150,12 @@ impl ServerProbe {
 }
 
 impl ServerStatus {
+    /// Whether a rebuild has begun to replace its data. That removes its source first, so a server
+    /// that has one may only have replicated the mark.
+    pub(crate) fn is_being_replaced(&self) -> bool {
+        self.history.is_incomplete() && self.replication.is_none()
+    }
+
     /// Whether a replica's SQL thread is past these transactions. Its history may lack the last
     /// ones, because MariaDB's replicas do not log a transaction that has only savepoints.
     pub(crate) fn has_passed(&self, transactions: &GtidHistory) -> bool {

@@ -93,7 +93,7 @@ pub async fn empty(target: &mut Claim) -> Result<(), MemberError> {
 /// Writes a GTID that no primary has, so an interrupted copy is never mistaken for a valid replica.
 /// Also disables binary logging for the claim's session.
 async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
-    if target.status().await?.history.is_incomplete() {
+    if target.status().await?.is_being_replaced() {
         // Kill any client that is still loading an earlier copy.
         target.kill_clients().await?;
     } else {

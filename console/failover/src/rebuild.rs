@@ -164,7 +164,7 @@ impl Rebuild {
         if !status.read_only {
             replica.step_down().await?;
         }
-        let has_data = !status.history.is_incomplete()
+        let has_data = !status.is_being_replaced()
             && (!status.history.is_empty() || replica.is_busy(USER_TABLES).await?);
         if has_data
             && self.local.is_none()
@@ -242,7 +242,7 @@ impl Rebuild {
 
     /// Stops the replica's replication, and saves what the primary may lack.
     async fn save(&self, replica: &mut Claim) -> Result<Salvage, OperationError> {
-        if replica.status().await?.history.is_incomplete() {
+        if replica.status().await?.is_being_replaced() {
             // The attempt that marked it had saved its data.
             return Ok(Salvage::Nothing);
         }
@@ -255,7 +255,10 @@ impl Rebuild {
             known.shared_with(&self.supervisor.verified_primary(&self.shard).await?.history);
 
         // An apply error suggests changes that were never logged. Moving a directory costs little.
-        let is_logged = !known.has_lost_data && (is_drained || self.local.is_none());
+        // Saved transactions must not have the mark of an incomplete copy, which a replay would spread.
+        let is_logged = !known.has_lost_data
+            && !status.history.is_incomplete()
+            && (is_drained || self.local.is_none());
         let has_undo_data =
             self.supervisor.member(&self.shard.primary).may_lack_undo_data().await?;
         if (is_logged && !has_undo_data && shared.contains(&status.received()))

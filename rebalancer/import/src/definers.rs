@@ -79,9 +79,8 @@ pub(crate) async fn for_cluster(
         substitute.admission.is_locked = true;
         meta.propose(Change::PutUser(substitute)).await?;
     }
-    let note = format!(
-        "The objects of {original} belong to the locked account {name}, which has its privileges."
-    );
+    let note =
+        format!("The objects of {original} belong to the locked account {name}. Check its grants.");
     if !job.substitutes.contains_key(&name.key()) {
         let lines = substitute_grants(source, &account, job).await?;
         grant(cluster, (&name.in_sql(), &user), &lines, job).await?;

@@ -3,11 +3,35 @@
 
 use crate::operations::ends_with;
 use anyhow::{Context, Result, ensure};
-use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+use shardline_tests::{UpCluster, server::is_mysql, sql, timing::HANG, wait};
 use std::fs;
 
 mod slow {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_received_the_mark_of_another_rebuild_is_saved() -> Result<()> {
+        let mut cluster =
+            UpCluster::start(&["--shards", "1", "--replicas", "1", "--compute", "0"], None).await?;
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        let mark: &[&str] = if is_mysql() {
+            &[
+                "SET GLOBAL super_read_only = OFF",
+                "SET gtid_next = 'ffffffff-ffff-ffff-ffff-ffffffffffff:1'",
+            ]
+        } else {
+            &["SET gtid_domain_id = 4294967294"]
+        };
+        cluster.process().freeze()?;
+        sql::run(&mut replica, &[mark, &["CREATE DATABASE only_here"]].concat()).await?;
+        cluster.process().thaw()?;
+        wait::until("its data is saved", HANG, async || {
+            let mut saved = fs::read_dir(cluster.dir().join("saved"))?.flatten();
+            ensure!(saved.any(|it| it.path().join("data/only_here").exists()));
+            Ok(())
+        })
+        .await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn two_broken_replicas_are_never_both_incomplete() -> Result<()> {

@@ -189,7 +189,8 @@ impl HistoryTracker {
             let known =
                 serving.map(|it| &it.history).or(server.is_trusted.then_some(&server.position));
             let Some(known) = known.filter(|_| follows && server.fork.is_none()) else { continue };
-            if status.history.has_more_of(status.writer, known) {
+            let has_mark = status.history.is_incomplete() && !known.is_incomplete();
+            if has_mark || status.history.has_more_of(status.writer, known) {
                 let replicated = status.received().except_from(status.writer);
                 server.fork = Some(replicated.with(&status.history.intersection(known)));
                 self.distrust(&replica.place());
