@@ -53,10 +53,6 @@ impl Link {
         let mut target = sides.writer(other(job.origin)).open().await?;
         if target.side == Side::Source {
             take_over(&mut target, job.id).await?;
-            if job.switch.made_read_only {
-                // It may have restarted.
-                target.run("SET GLOBAL read_only = 1").await?;
-            }
         }
         let dialect = target.dialect().await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
