@@ -185,11 +185,11 @@ impl Claim {
     }
 
     /// The primary's binlog file and offset up to which the replica has received events.
-    async fn place_received(&mut self) -> Result<[String; 2], MemberError> {
+    pub(super) async fn place_received(&mut self) -> Result<[String; 2], MemberError> {
         self.columns(["Master_Log_File", "Read_Master_Log_Pos"]).await
     }
 
-    async fn place_applied(&mut self) -> Result<[String; 2], MemberError> {
+    pub(super) async fn place_applied(&mut self) -> Result<[String; 2], MemberError> {
         self.columns(["Relay_Master_Log_File", "Exec_Master_Log_Pos"]).await
     }
 }

@@ -150,7 +150,7 @@ impl Claim {
     /// # Errors
     /// A statement fails or times out.
     pub async fn stop_replicating(&mut self) -> Result<(), MemberError> {
-        self.execute_translated("STOP SLAVE").await?;
+        self.stop_replica().await?;
         self.execute_translated("RESET SLAVE ALL").await
     }
 
@@ -289,7 +289,7 @@ impl Claim {
         acknowledges: bool,
     ) -> Result<(), MemberError> {
         self.step_down().await?;
-        self.execute_translated("STOP SLAVE").await?;
+        self.stop_replica().await?;
         // Commits that were waiting for an acknowledgement appear in the history only now.
         let mut has = self.status().await?.history;
         let primary = Member::new(source.clone(), self.account.clone()).status().await?;

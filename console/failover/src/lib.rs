@@ -28,6 +28,7 @@ mod log_events;
 pub mod member;
 mod outage;
 mod relay_log;
+mod stop_replica;
 
 pub mod data_marks;
 mod expiry;

@@ -62,7 +62,7 @@ impl Claim {
 
     /// MySQL keeps the relay log of a stopped replica only if the change names a position in it.
     async fn replay_without_delay(&mut self) -> Result<(), MemberError> {
-        self.execute("STOP REPLICA").await?;
+        self.stop_replica().await?;
         let [file, offset] = self.columns(["Relay_Log_File", "Relay_Log_Pos"]).await?;
         self.execute(&format!(
             "CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 0, SOURCE_DELAY = 0, \
@@ -72,7 +72,7 @@ impl Claim {
         .await?;
         self.execute("START REPLICA SQL_THREAD").await?;
         self.wait_for_applier(ServerStatus::has_applied_all).await?;
-        self.execute("STOP REPLICA").await?;
+        self.stop_replica().await?;
         self.execute("CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1").await
     }
 

@@ -107,7 +107,8 @@ impl Supervisor {
         shard: &Shard,
         primary: &mut Member,
     ) -> Result<GroupRecord, SupervisorError> {
-        const REMEDY: &str = "if the primary is lost for good, use --force";
+        const REMEDY: &str =
+            "if the primary is lost for good, use --force with `shardline shard switchover`";
         let record = GroupRecord::of(&self.catalog(), shard);
         let status = primary.status().await;
         let status =

@@ -40,6 +40,22 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn an_errant_transaction_with_the_gtid_of_another_server_is_detected() -> Result<()> {
+        let cluster = start().await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) FROM d.t").await?;
+        let origin = match shardline_tests::server::is_mysql() {
+            true => {
+                "SET GLOBAL read_only = 0, SESSION gtid_next = 'aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa:1'"
+            }
+            false => "SET server_id = 4242, gtid_domain_id = 42",
+        };
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        sql::run(&mut replica, &[&format!("{origin}; INSERT INTO d.t VALUES (7, 7)")]).await?;
+        wait_for_journal(&cluster, "which the primary lacks").await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) n FROM d.t HAVING n = 0").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn compensation_reads_a_replica_if_the_primary_lacks_the_branch() -> Result<()> {
         let flags = ["--shards", "2", "--replicas", "1", "--compute", "0"];
         let cluster = UpCluster::start(&flags, None).await?;

@@ -190,7 +190,16 @@ impl HistoryTracker {
                 serving.map(|it| &it.history).or(server.is_trusted.then_some(&server.position));
             let Some(known) = known.filter(|_| follows && server.fork.is_none()) else { continue };
             let has_mark = status.history.is_incomplete() && !known.is_incomplete();
-            if has_mark || status.history.has_more_of(status.writer, known) {
+            // A session can write under any server's GTIDs, as when it replays a binlog. MySQL's
+            // primary lists a transaction only after a replica has acknowledged it.
+            let has_foreign = serving.is_some_and(|primary| {
+                let foreign = status.history.clone().except_from(status.writer);
+                !primary.has_waiting_commit && !known.contains(&foreign.except_from(primary.writer))
+            });
+            if has_foreign && !has_mark {
+                server.fork = Some(status.received().intersection(known));
+                self.distrust(&replica.place());
+            } else if has_mark || status.history.has_more_of(status.writer, known) {
                 let replicated = status.received().except_from(status.writer);
                 server.fork = Some(replicated.with(&status.history.intersection(known)));
                 self.distrust(&replica.place());
