@@ -199,6 +199,7 @@ impl Decoder {
             EventKind::BinlogCheckpoint
             | EventKind::StartEncryption
             | EventKind::GroupReplication
+            | EventKind::QueryContext
             | EventKind::Ignorable => EventBody::Ignored,
             EventKind::Unsupported(event, advice) => {
                 return Err(DecodeError::Unsupported { event, end: header.end, advice });

@@ -107,6 +107,9 @@ pub enum EventKind {
     StartEncryption,
     /// A Group Replication event, which carries no row data and is ignored.
     GroupReplication,
+    /// `INTVAR`, `RAND` or `USER_VAR`, for the next query. In row format, that may be a trigger's
+    /// `SAVEPOINT`.
+    QueryContext,
     /// An event whose type marks it as ignorable.
     Ignorable,
     /// A known but unsupported type: its name, and advice for the error message.
@@ -139,10 +142,8 @@ impl EventKind {
             2 => Self::Query,
             3 => Self::Stop,
             4 => Self::Rotate,
-            5 => Self::Unsupported("INTVAR", STATEMENT),
+            5 | 13 | 14 => Self::QueryContext,
             6..=12 => Self::Unsupported("LOAD", STATEMENT),
-            13 => Self::Unsupported("RAND", STATEMENT),
-            14 => Self::Unsupported("USER_VAR", STATEMENT),
             15 => Self::FormatDescription,
             16 => Self::Xid,
             17 => Self::Unsupported("BEGIN_LOAD_QUERY", STATEMENT),

@@ -29,7 +29,7 @@ pub use expression_settings::{
 };
 pub use long_values::UserVariable;
 pub use sql_type::SqlType;
-pub use utc_offset::UtcOffset;
+pub use utc_offset::{NAMED_ZONES, UtcOffset};
 
 /// Session settings for undo statements. Strict mode is off because stored values may be invalid
 /// under the current SQL mode (`0000-00-00`, `2026-02-31`, an ENUM's empty value). 0 is a real

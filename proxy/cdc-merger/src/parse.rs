@@ -4,7 +4,7 @@
 use crate::entry::{Change, Entry, Participants, Xid};
 use bytes::Bytes;
 use shardline_binlog::{
-    ChangeKind, Decoder, Event, EventBody, Row, Rows, TableMap, Value,
+    ChangeKind, Decoder, Event, EventBody, EventKind, Row, Rows, TableMap, Value,
     control::{Checksum, Query},
     gtid::executed::Gtid,
 };
@@ -62,12 +62,22 @@ pub(crate) struct Parser {
     /// The current statement's table maps of client tables.
     definitions: Vec<(Arc<TableMap>, Bytes)>,
     open: Option<Open>,
+    /// Whether the last event has set a variable for a query.
+    follows_context: bool,
 }
 
 impl Parser {
     pub(crate) fn new(stream: u64, shard: ShardId) -> Self {
         let (decoder, format) = (Decoder::new(Checksum::Crc32), Bytes::new());
-        Self { stream, shard, decoder, format, definitions: Vec::new(), open: None }
+        Self {
+            stream,
+            shard,
+            decoder,
+            format,
+            definitions: Vec::new(),
+            open: None,
+            follows_context: false,
+        }
     }
 
     /// Takes the next event, and returns the transaction that it ends.
@@ -77,6 +87,8 @@ impl Parser {
     }
 
     fn event(&mut self, Event { header, body, data }: Event) -> Result<Option<Parsed>, String> {
+        let is_context = EventKind::from_byte(header.kind) == Some(EventKind::QueryContext);
+        let has_context = std::mem::replace(&mut self.follows_context, is_context);
         match body {
             EventBody::Format(_) => (self.format, self.open) = (data, None),
             EventBody::MariadbGtid(event) => {
@@ -93,7 +105,7 @@ impl Parser {
                 self.definitions.push((table, definition));
             }
             EventBody::Rows(rows) => self.rows(rows)?,
-            EventBody::Query(query) => return self.query(&query),
+            EventBody::Query(query) => return self.query(&query, has_context),
             EventBody::Xid(_) => return self.end(),
             EventBody::Payload(events) => {
                 return events.into_iter().try_fold(None, |_, event| self.event(event));
@@ -147,7 +159,7 @@ impl Parser {
     }
 
     /// Statements are skipped: schema changes come from marks.
-    fn query(&mut self, query: &Query) -> Result<Option<Parsed>, String> {
+    fn query(&mut self, query: &Query, has_context: bool) -> Result<Option<Parsed>, String> {
         let Some(open) = &mut self.open else { return Ok(None) };
         let after = |words: &str| query.starts_with(words).then(|| query.sql.slice(words.len()..));
         if query.is("BEGIN") {
@@ -163,6 +175,11 @@ impl Parser {
         } else if let Some(name) = after("ROLLBACK TO ") {
             let savepoint = open.savepoints.iter().rfind(|it| it.0.eq_ignore_ascii_case(&name));
             open.changes.truncate(savepoint.map_or(0, |it| it.1));
+        } else if has_context {
+            return Err(
+                "a change was logged in statement format; set binlog_format=ROW for all sessions"
+                    .into(),
+            );
         }
         Ok(None)
     }

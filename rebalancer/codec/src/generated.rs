@@ -9,7 +9,8 @@ use crate::{
     virtual_index::zone_dependent_indexes,
 };
 use shardline_binlog::undo::{
-    DEFAULT_EXPRESSION_SETTINGS, Generated, SIGNED_SUBTRACTION, UtcOffset, expression_settings,
+    DEFAULT_EXPRESSION_SETTINGS, Generated, NAMED_ZONES, SIGNED_SUBTRACTION, UtcOffset,
+    expression_settings,
 };
 use shardline_model::sql::{quote_identifier, quote_qualified, quote_string};
 use shardline_syntax::ddl::ShownTable;
@@ -18,6 +19,9 @@ use shardline_syntax::ddl::ShownTable;
 pub const UTC: &str = "+00:00";
 /// Functions that read the session's time zone without a `TIMESTAMP` column.
 pub(crate) const ZONE_FUNCTIONS: [&str; 2] = ["from_unixtime(", "unix_timestamp("];
+
+/// After this many vain searches of about 2,000 rare zones, a table's other rows are spared them.
+const RARE_FAILURES_MAX: u32 = 3;
 
 /// Whether a copy of the table's rows needs a [`ZoneFinder`].
 pub fn depends_on_time_zone(table: &TableSchema) -> bool {
@@ -103,6 +107,9 @@ pub struct ZoneFinder {
     zones: Vec<RowSettings>,
     /// How many of them stay in front.
     preferred: usize,
+    /// The zones to try after those, and how often they have left rows without one.
+    rare: Vec<String>,
+    rare_failures: u32,
     /// Whether [`SIGNED_SUBTRACTION`] is still to be tried if a value cannot be computed.
     may_overflow: bool,
 }
@@ -169,7 +176,13 @@ impl ZoneFinder {
     ) -> Result<Option<Self>, Q::Error> {
         let has_virtual_index = !zone_dependent_indexes(table).is_empty();
         let mut finder = match Self::open_with_checks(server, table).await? {
-            Some(finder) => finder,
+            Some(mut finder) => {
+                // The account may be unable to read them. Any other error recurs below.
+                let named = server.query(NAMED_ZONES.as_bytes()).await.unwrap_or_default();
+                let offsets = UtcOffset::unusual().map(|it| it.to_string());
+                finder.rare = named.iter().map(|row| text(row, 0)).chain(offsets).collect();
+                finder
+            }
             None if has_virtual_index
                 || depends_on_variables(table)
                 || subtracts_unsigned(table) =>
@@ -256,6 +269,8 @@ impl ZoneFinder {
             timestamps,
             zones: vec![RowSettings::default()],
             preferred: 0,
+            rare: Vec::new(),
+            rare_failures: 0,
             may_overflow: false,
             probe,
         };
@@ -292,12 +307,17 @@ impl ZoneFinder {
         let timestamps: String = self.timestamps.iter().map(|(_, it)| format!(", {it}")).collect();
         let select = format!("SELECT {PROBE_KEY}{timestamps} {matching}");
         let mut zones_matched = self.preferred;
-        for tried in 0..self.zones.len() {
-            server.query(self.zones[tried].statement().as_bytes()).await?;
+        let rare = self.rare.iter().cloned().map(RowSettings::in_zone);
+        for (mut tried, settings) in self.zones.clone().into_iter().chain(rare).enumerate() {
+            server.query(settings.statement().as_bytes()).await?;
             server.query(self.compute.as_bytes()).await?;
             let matched = server.query(select.as_bytes()).await?;
             if matched.is_empty() {
                 continue;
+            }
+            if self.zones.get(tried) != Some(&settings) {
+                tried = self.zones.len();
+                self.zones.push(settings);
             }
             for local in &matched {
                 let number = text(local, 0).parse::<usize>().ok();
@@ -315,6 +335,10 @@ impl ZoneFinder {
                 break;
             }
             server.query(format!("DELETE {matching}").as_bytes()).await?;
+        }
+        self.rare_failures += u32::from(found.contains(&None));
+        if self.rare_failures >= RARE_FAILURES_MAX {
+            self.rare.clear();
         }
         server.query(RowSettings::default().statement().as_bytes()).await?;
         Ok(found)

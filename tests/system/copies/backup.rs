@@ -55,6 +55,7 @@ async fn a_restore_is_exact() -> Result<()> {
 async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let client = &mut cluster.connect().await?;
+    crate::durability::generated_columns::create_odd_zone(&cluster).await?;
     let mut create = vec![
         "CREATE DATABASE other",
         "CREATE DATABASE d COLLATE latin1_bin",
@@ -71,7 +72,7 @@ async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
         "CREATE TABLE days (id INT PRIMARY KEY CHECK (id > 0), code INT UNIQUE, at TIMESTAMP NULL, \
          day DATE AS (DATE(at)) STORED) SHARD BY HASH (id)",
         "CREATE TABLE odd (at TIMESTAMP NULL, clock DATETIME AS (at) STORED)",
-        "SET time_zone = '+01:07'",
+        "SET time_zone = 'right/Odd'",
         "INSERT INTO odd (at) VALUES (NOW())",
         "SET time_zone = '+08:00'",
         "INSERT INTO days (id, code, at) VALUES (1, 1, '2020-01-01 02:00:00')",

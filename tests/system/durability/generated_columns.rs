@@ -11,12 +11,25 @@ use shardline_tests::{
 };
 
 /// Creates a zone with daylight saving time in 2020.
-const SEASONS: [&str; 4] = [
+pub(super) const SEASONS: [&str; 4] = [
     "INSERT INTO mysql.time_zone VALUES (1, 'N')",
     "INSERT INTO mysql.time_zone_name VALUES ('Seasons', 1)",
     "INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, 3600, 0, 'W'), (1, 1, 7200, 1, 'S')",
     "INSERT INTO mysql.time_zone_transition VALUES (1, 1585443600, 1), (1, 1603587600, 0)",
 ];
+
+/// Creates the zone `right/Odd` on two shards. No search tries it, and no offset equals it.
+pub(crate) async fn create_odd_zone(cluster: &UpCluster) -> Result<()> {
+    let zone = [
+        "INSERT INTO mysql.time_zone VALUES (2, 'N')",
+        "INSERT INTO mysql.time_zone_name VALUES ('right/Odd', 2)",
+        "INSERT INTO mysql.time_zone_transition_type VALUES (2, 0, 4021, 0, 'O')",
+    ];
+    for shard in ["s1", "s2"] {
+        sql::run(&mut cluster.connect_shard(shard).await?, &zone).await?;
+    }
+    Ok(())
+}
 
 async fn local_days_are_restored(mut bench: Bench) -> Result<()> {
     let setup = [
@@ -167,11 +180,11 @@ async fn compensation_restores_values_from_other_zones() -> Result<()> {
     let listed = sql::rows(&mut client, "SHOW TRANSACTIONS").await?;
     ensure!(!listed.concat().contains(&"violation".to_owned()), "{listed:?}");
 
-    // No zone that a compensation tries gives this row's clock.
+    create_odd_zone(&cluster).await?;
     for (id, choice) in [(8, "merge"), (9, "restore")] {
         sql::run(
             &mut client,
-            &["SET time_zone = '+05:07'", &format!("INSERT INTO t (id) VALUES ({id})")],
+            &["SET time_zone = 'right/Odd'", &format!("INSERT INTO t (id) VALUES ({id})")],
         )
         .await?;
         sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;

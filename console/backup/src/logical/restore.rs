@@ -42,6 +42,8 @@ const REFUSED: &str = "ERROR 1235 ";
 
 /// Marks the message of an error in SQLSTATE class 22, as from an expression.
 const DATA_EXCEPTION: &str = " (22";
+/// ER_BAD_NULL_ERROR, which a virtual `NOT NULL` column may cause.
+const BAD_NULL: &str = "ERROR 1048 ";
 
 /// The code of the error after which a resumed restore starts again from its beginning.
 const NOT_RESUMABLE: &str = "not_resumable";
@@ -185,8 +187,10 @@ async fn load_tables(
     let unused = Vec::from_iter(entries.iter().filter_map(|it| {
         it.definition().unused_virtual_columns(&quote_qualified(&it.database, &it.name))
     }));
-    let reloads =
-        loaded.as_ref().is_err_and(|it| it.message.contains(DATA_EXCEPTION)) && !unused.is_empty();
+    let reloads = loaded
+        .as_ref()
+        .is_err_and(|it| it.message.contains(DATA_EXCEPTION) || it.message.contains(BAD_NULL))
+        && !unused.is_empty();
     if reloads {
         // A later restore must not resume with these tables.
         Checkpoint::remove(target, &kept.manifest.id).await;

@@ -103,15 +103,21 @@ async fn failing_virtual_columns(
     let unused = ShownTable::parse(&table.schema.create).unused_virtual_columns(&name);
     let (Rows::All, Some(unused)) = (&table.rows, unused) else { return Ok(None) };
     let columns = table.schema.columns.iter().filter(|it| unused.names.contains(&it.name));
-    let values = Vec::from_iter(columns.map(|it| format!("LENGTH({})", it.expression)));
+    let values = Vec::from_iter(columns.map(|it| match it.is_nullable {
+        true => format!("IFNULL(LENGTH({}), 0)", it.expression),
+        false => format!("LENGTH({})", it.expression),
+    }));
     // An aggregate of a large table would exceed the timeout of a packet.
     let computed = async {
         snapshot.connection.start_rows(format!("SELECT {} FROM {name}", values.join(", "))).await?;
-        while snapshot.connection.next_values().await?.is_some() {}
-        Ok(())
+        let mut has_null = false;
+        while let Some(row) = snapshot.connection.next_values().await? {
+            has_null |= row.iter().any(Option::is_none);
+        }
+        Ok(has_null)
     };
     match computed.await {
-        Ok(()) => Ok(None),
+        Ok(has_null) => Ok(has_null.then_some(unused)),
         Err(shardline_mysql::connection::Error::Refused(_)) => Ok(Some(unused)),
         Err(error) => Err(snapshot.failed(error)),
     }

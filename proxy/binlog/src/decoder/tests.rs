@@ -70,7 +70,7 @@ fn unknown_events_are_errors_unless_they_may_be_ignored() {
     assert_eq!(error, DecodeError::UnknownEvent { kind: 200, end: 9 });
     let ignored = decoder.decode(event(200, EventFlags::IGNORABLE.bits(), &[], true));
     assert!(matches!(ignored, Ok(Event { body: EventBody::Ignored, .. })));
-    for (kind, word) in [(39, "PARTIAL_JSON"), (38, "XA"), (13, "ROW")] {
+    for (kind, word) in [(39, "PARTIAL_JSON"), (38, "XA"), (18, "ROW")] {
         let error = decoder.decode(event(kind, EventFlags::IGNORABLE.bits(), &[], true));
         let text = error.expect_err("refused").to_string();
         assert!(text.contains(word), "{text}");

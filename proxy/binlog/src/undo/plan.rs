@@ -82,7 +82,8 @@ pub(super) fn map_columns(
     let named = map.columns.iter().all(|column| column.name.is_some());
     for (place, column) in map.columns.iter().enumerate() {
         let Some(name) = column.name.as_deref() else { continue };
-        if !HIDDEN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        let may_be_hidden = HIDDEN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+        if !may_be_hidden || definition.columns.iter().any(|column| column.name == name) {
             logged.insert(name, place);
         }
     }

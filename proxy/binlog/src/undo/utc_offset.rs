@@ -4,6 +4,9 @@
 use crate::{transaction::RowChange, value::Value};
 use std::fmt;
 
+/// Lists a server's named zones. No offset stands for one across a change to daylight saving time.
+pub const NAMED_ZONES: &str = "SELECT name FROM mysql.time_zone_name WHERE name NOT LIKE 'posix/%' AND name NOT LIKE 'right/%'";
+
 /// A value of `time_zone`, such as `+08:00`. The default is UTC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UtcOffset {
@@ -16,6 +19,11 @@ impl UtcOffset {
         let mut all: Vec<_> = (-51..=52).map(|quarters| Self { minutes: quarters * 15 }).collect();
         all.sort_by_key(|it| (it.minutes % 60 != 0, it.minutes.abs()));
         all
+    }
+
+    /// The other offsets that they accept.
+    pub fn unusual() -> impl Iterator<Item = Self> {
+        (-779..780).filter(|minutes| minutes % 15 != 0).map(|minutes| Self { minutes })
     }
 
     /// Shifts a change's `TIMESTAMP` values, so that they print as local times of this zone.

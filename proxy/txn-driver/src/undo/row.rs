@@ -6,10 +6,20 @@ use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{self, ColumnDefinition, Generated, RowReport, SqlType, UtcOffset},
 };
+use shardline_mysql::connection::text;
 use shardline_txn::undo_hints::ExpressionSettings;
 
 /// The number of ER_CHECK_CONSTRAINT_VIOLATED. MySQL cannot turn those checks off.
 const CHECK_VIOLATED: &str = "3819";
+/// ER_BAD_NULL_ERROR. MySQL adds a virtual `NOT NULL` column without computing it.
+const BAD_NULL: &str = "ERROR 1048 ";
+
+/// The time zones in which to try an undo. Those that have restored a row come first.
+pub(super) struct Zones {
+    offsets: Vec<UtcOffset>,
+    /// Named zones and unusual offsets; `None` until a row needs them.
+    rare: Option<Vec<String>>,
+}
 
 impl Undo<'_> {
     /// Undoes one change, or returns why its row does not match. The settings of the transaction come
@@ -18,7 +28,7 @@ impl Undo<'_> {
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
-        zones: &mut [UtcOffset],
+        zones: &mut Zones,
     ) -> Result<Option<String>, CompensationError> {
         let settings = self.settings(change);
         if !settings.is_empty() {
@@ -48,7 +58,7 @@ impl Undo<'_> {
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
-        zones: &mut [UtcOffset],
+        zones: &mut Zones,
     ) -> Result<Option<String>, CompensationError> {
         if !self.has_generated_columns(change) {
             let mismatch = self.try_undo(connection, change).await?;
@@ -72,12 +82,12 @@ impl Undo<'_> {
         }
 
         let mut mismatch = None;
-        for tried in 0..zones.len() {
-            let Some(local) = zones[tried].localize(change) else { continue };
-            send(connection, &format!("SET time_zone = '{}'", zones[tried])).await?;
+        for tried in 0..zones.offsets.len() {
+            let Some(local) = zones.offsets[tried].localize(change) else { continue };
+            send(connection, &format!("SET time_zone = '{}'", zones.offsets[tried])).await?;
             mismatch = self.try_undo(connection, &local).await?;
             if mismatch.is_none() {
-                zones[..=tried].rotate_right(1);
+                zones.offsets[..=tried].rotate_right(1);
                 break;
             }
         }
@@ -92,6 +102,9 @@ impl Undo<'_> {
             send(connection, &format!("SET {}", undo::DEFAULT_EXPRESSION_SETTINGS)).await?;
         }
 
+        if mismatch.is_some() && self.search_rare_zones(connection, change, zones).await? {
+            return Ok(None);
+        }
         if mismatch.is_some() && self.may_recompute && self.has_stored_columns(change) {
             let plain = session_zone::without_generated(change, self.columns(change));
             let local = session_zone::enter(connection, self.zone(change), &plain).await?;
@@ -109,12 +122,50 @@ impl Undo<'_> {
         Ok(mismatch)
     }
 
+    /// Undoes a change that only the table's expressions reject, if any zone suits them.
+    async fn search_rare_zones(
+        &self,
+        connection: &mut ControlConnection,
+        change: &RowChange,
+        zones: &mut Zones,
+    ) -> Result<bool, CompensationError> {
+        if self.count_timestamps(change) == 0 {
+            return Ok(false);
+        }
+        let plain = session_zone::without_generated(change, self.columns(change));
+        send(connection, "SAVEPOINT shardline_undo").await?;
+        let (is_unchanged, reason) = self.run(connection, &self.plan(&[plain])?).await?;
+        send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+        if !is_unchanged && !reason.contains(CHECK_VIOLATED) {
+            return Ok(false);
+        }
+        let names = match &mut zones.rare {
+            Some(names) => names,
+            None => zones.rare.insert(rare_zones(self).await?),
+        };
+        let mut found = None;
+        for (at, name) in names.iter().enumerate() {
+            let local = session_zone::enter(connection, Some(name), change).await?;
+            if self.try_undo(connection, &local).await?.is_none() {
+                found = Some(at);
+                break;
+            }
+        }
+        match found {
+            Some(at) => names[..=at].rotate_right(1),
+            // The branch needs an operator anyway, so its other rows are spared the search.
+            None => names.truncate(1),
+        }
+        send(connection, &format!("SET time_zone = '{}'", UtcOffset::default())).await?;
+        Ok(found.is_some())
+    }
+
     /// Like [`Self::overwrite_row`], which would compute generated columns in UTC.
     pub(super) async fn overwrite_generated(
         &self,
         connection: &mut ControlConnection,
         change: &RowChange,
-        zones: &mut [UtcOffset],
+        zones: &mut Zones,
     ) -> Result<(), CompensationError> {
         if self.undo_row(connection, change, zones).await?.is_none() {
             return Ok(());
@@ -201,7 +252,7 @@ impl Undo<'_> {
         // An UPDATE may also have changed nothing but a generated value.
         let is_hinted = self.has_fingerprints(change) && change.before.is_some();
         let old_row = RowChange { kind: ChangeKind::Delete, after: None, ..change.clone() };
-        let statements =
+        let mut statements =
             if (is_spatial || is_hinted) && is_complete && change.kind == ChangeKind::Update {
                 let new_row =
                     RowChange { kind: ChangeKind::Insert, before: None, ..change.clone() };
@@ -211,7 +262,15 @@ impl Undo<'_> {
             };
 
         send(connection, "SAVEPOINT shardline_undo").await?;
-        let (is_undone, mut reason) = self.run(connection, &statements).await?;
+        let (mut is_undone, mut reason) = self.run(connection, &statements).await?;
+        if reason.starts_with(BAD_NULL) {
+            // Each statement is still verified.
+            for statement in statements.iter_mut().filter(|it| it.sql.starts_with("INSERT INTO")) {
+                statement.sql.insert_str("INSERT".len(), " IGNORE");
+            }
+            send(connection, "ROLLBACK TO SAVEPOINT shardline_undo").await?;
+            (is_undone, reason) = self.run(connection, &statements).await?;
+        }
         if is_undone {
             let table = self.lookup()(&change.table.database, &change.table.table);
             let Some(table) = table.filter(|_| is_hinted) else { return Ok(None) };
@@ -227,14 +286,24 @@ impl Undo<'_> {
 }
 
 /// The time zones in which to try an undo, starting with the offset of the server's default one.
-pub(super) async fn time_zones(
-    connection: &mut ControlConnection,
-) -> Result<Vec<UtcOffset>, ControlError> {
+pub(super) async fn time_zones(connection: &mut ControlConnection) -> Result<Zones, ControlError> {
     let sql = "SELECT TIME_FORMAT(TIMEDIFF(CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', \
                @@global.time_zone), UTC_TIMESTAMP()), '%H:%i')";
     let rows = connection.query(sql).await?.rows;
     let default = rows.first().and_then(|row| row.first()?.clone()).unwrap_or_default();
     let mut zones = UtcOffset::all();
     zones.sort_by_cached_key(|zone| zone.to_string().trim_start_matches('+').as_bytes() != default);
-    Ok(zones)
+    Ok(Zones { offsets: zones, rare: None })
+}
+
+/// It uses another connection, since a transaction that has read an Aria table can set no savepoint.
+async fn rare_zones(undo: &Undo<'_>) -> Result<Vec<String>, ControlError> {
+    let rows = match undo.control.query(undo.shard, undo::NAMED_ZONES).await {
+        // The account need not have privileges on that table.
+        Err(ControlError::Refused(_)) => Vec::new(),
+        result => result?.rows,
+    };
+    let named = rows.iter().filter_map(|row| text(row, 0));
+    let offsets = UtcOffset::unusual().map(|it| it.to_string());
+    Ok(["SYSTEM".to_owned()].into_iter().chain(named).chain(offsets).collect())
 }

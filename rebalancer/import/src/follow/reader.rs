@@ -210,10 +210,7 @@ impl Sequencer {
     fn add_undecodable(&mut self, error: DecodeError, end: u64) -> Result<(), Error> {
         match error {
             // These precede a change in statement format, which is handled as unknown.
-            DecodeError::Unsupported {
-                event: "INTVAR" | "RAND" | "USER_VAR" | "BEGIN_LOAD_QUERY" | "LOAD",
-                ..
-            } => {}
+            DecodeError::Unsupported { event: "BEGIN_LOAD_QUERY" | "LOAD", .. } => {}
             DecodeError::Unsupported { event: "XA_PREPARE", .. } => {
                 if self.collector.abandon() {
                     let text = "an XA transaction changes an imported table or is logged as statements, which is not supported";

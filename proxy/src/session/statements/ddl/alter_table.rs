@@ -372,10 +372,11 @@ impl Altered<'_> {
         // One shard must not find an orphan after the others have changed for good.
         let is_irreversible = wanted.back.is_none() && self.old.sharding().is_some();
         let checks_first = wanted.is_unchecked || (checks && is_irreversible);
-        for key in keys.iter().filter(|key| checks_first && !existed(key)) {
+        for key in keys.iter().filter(|key| !existed(key)) {
+            // A compensation must not remove a parent row that the new key has accepted.
             let parent = self.catalog.parent_of(key);
             wanted.tables.extend(parent.map(|parent| parent.id));
-            if checks {
+            if checks && checks_first {
                 let parent = parent.ok_or_else(|| {
                     SqlError::no_such_table(&key.parent_database, &key.parent_table)
                 })?;

@@ -88,14 +88,9 @@ pub(super) async fn prepare(
         }
         global_index::attach(&mut made, &mut after, &new, index, true)?;
     }
-    // Statements on a parent table must know of its new child before that has rows.
+    // A transaction on a parent table must know of the new child, which widens its locks.
     for key in ShownTable::parse(&text).foreign_keys(&table.database) {
-        made.tables.extend(
-            catalog
-                .parent_of(&key)
-                .filter(|parent| !key.is_colocated(&new, parent))
-                .map(|it| it.id),
-        );
+        made.tables.extend(catalog.parent_of(&key).map(|parent| parent.id));
     }
     let added = after.groups.values().filter(|group| !catalog.groups.contains_key(&group.id));
     let key_types: Vec<_> = added.flat_map(|group| group.key_types.clone()).collect();

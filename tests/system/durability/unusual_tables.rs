@@ -1,0 +1,104 @@
+//! Tables whose triggers, column names, expressions or new foreign keys get in a compensation's way.
+
+use super::generated_columns::SEASONS;
+use crate::operations::json;
+use anyhow::{Context, Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{
+    UpCluster,
+    released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+    server::is_mysql,
+    sql,
+    timing::HANG,
+    wait,
+};
+
+async fn start() -> Result<(UpCluster, Conn)> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = ["CREATE DATABASE d", "USE d", "CREATE TABLE anchor (id SERIAL) SINGLE ON s1"];
+    sql::run(&mut client, &setup).await?;
+    Ok((cluster, client))
+}
+
+async fn leave_in_doubt(cluster: &UpCluster, client: &mut Conn, writes: &[&str]) -> Result<()> {
+    sql::run(&mut cluster.connect_shard("s1").await?, &[BLOCK_DECISIONS]).await?;
+    sql::run(client, &["BEGIN", "INSERT INTO anchor VALUES ()"]).await?;
+    sql::run(client, writes).await?;
+    ensure!(sql::error_of(client, "COMMIT").await? == 1213);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_foreign_key_waits_for_its_parent_rows() -> Result<()> {
+    let (cluster, mut client) = start().await?;
+    let setup = [
+        "CREATE TABLE parent (id INT PRIMARY KEY) SINGLE ON s2",
+        "CREATE TABLE child (id INT PRIMARY KEY) SINGLE ON s2",
+        "INSERT INTO child VALUES (9)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    leave_in_doubt(&cluster, &mut client, &["INSERT INTO parent VALUES (9)"]).await?;
+    let key = "FOREIGN KEY (id) REFERENCES parent (id)";
+    let alter = format!("ALTER TABLE child ADD {key}");
+    sql::run(&mut client, &["SET lock_wait_timeout = 1"]).await?;
+    for ddl in [&alter, &format!("CREATE TABLE later (id INT PRIMARY KEY, {key}) SINGLE ON s2")] {
+        ensure!(sql::error_of(&mut client, ddl).await? == 1205, "{ddl}");
+    }
+    sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+    sql::run(&mut client, &["SET lock_wait_timeout = 50"]).await?;
+    ensure!(sql::error_of(&mut client, &alter).await? == 1452);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compensation_and_restore_return_their_rows() -> Result<()> {
+    let (cluster, mut client) = start().await?;
+    for shard in ["s1", "s2"] {
+        sql::run(&mut cluster.connect_shard(shard).await?, &SEASONS).await?;
+    }
+    let create = |name: &str, rest: &str| {
+        format!("CREATE TABLE {name} (id INT PRIMARY KEY, {rest}) SINGLE ON s2")
+    };
+    let not_null = if is_mysql() { "NOT NULL" } else { "" };
+    let setup = [
+        &create("named", "DB_ROW_HASH_1 BIGINT, n INT"),
+        "INSERT INTO named VALUES (1, 2, NULL)",
+        &format!("ALTER TABLE named ADD v INT AS (n + 1) VIRTUAL {not_null}"),
+        "CREATE TRIGGER marks BEFORE DELETE ON named FOR EACH ROW SAVEPOINT own",
+        &create("checked", "a TIMESTAMP NULL, b TIMESTAMP NULL, CHECK (b >= a + INTERVAL 30 DAY)"),
+        &create(
+            "days",
+            "a TIMESTAMP NULL, b TIMESTAMP NULL, n INT AS (TIMESTAMPDIFF(DAY, a, b)) STORED",
+        ),
+        &create("clock", "a TIMESTAMP NULL, shown DATETIME AS (a) STORED"),
+        "SET time_zone = 'Seasons'",
+        "INSERT INTO checked VALUES (1, '2020-03-01', '2020-03-31')",
+        "INSERT INTO days (id, a, b) VALUES (1, '2020-03-01', '2020-04-01')",
+        "SET time_zone = '+05:17'",
+        "INSERT INTO clock (id, a) VALUES (1, '2020-03-01')",
+        "SET time_zone = DEFAULT",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let query =
+        "SELECT DB_ROW_HASH_1, checked.*, days.*, clock.* FROM d.named, d.checked, d.days, d.clock";
+    let read = async || sql::rows(&mut cluster.connect_shard("s2").await?, query).await;
+    let before = read().await?;
+
+    let writes =
+        ["DELETE FROM named", "DELETE FROM checked", "DELETE FROM days", "DELETE FROM clock"];
+    leave_in_doubt(&cluster, &mut client, &writes).await?;
+    ensure!(read().await?.is_empty());
+    sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+    let is_restored = async || {
+        let (after, open) = (read().await?, json(&cluster, &["txn", "list"]).await);
+        ensure!(after == before, "{before:?} became {after:?}: {open:?}");
+        Ok(())
+    };
+    wait::until("the branch is compensated", HANG, is_restored).await?;
+
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    sql::run(&mut client, &["DROP DATABASE d"]).await?;
+    json(&cluster, &["restore", "start", backup["id"].as_str().context("no id")?, "--yes"]).await?;
+    is_restored().await
+}
