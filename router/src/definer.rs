@@ -55,9 +55,11 @@ impl Clauses {
             true => SqlSecurity::Invoker,
             false => SqlSecurity::Definer,
         });
+        let is_substitute =
+            host.as_deref().is_some_and(|host| AccountName { user: "", host }.is_substitute());
         match account {
             // Earlier releases showed every view as INVOKER, although it behaved as DEFINER.
-            Some(name) if is_backend_account(&name) => {
+            Some(name) if is_backend_account(&name) && !is_substitute => {
                 Self { account: None, host: None, security: security.filter(|_| !is_view) }
             }
             account => Self { account, host, security },
@@ -70,8 +72,21 @@ impl Clauses {
     pub fn in_catalog(self, catalog: &Catalog) -> Self {
         let name = self.account.as_deref().zip(self.host.as_deref());
         let key = name.map(|(user, host)| AccountName { user, host }.key());
-        let account = key.filter(|key| catalog.users.contains_key(key)).or(self.account);
+        let is_exact =
+            |key: &String| catalog.users.contains_key(key) || AccountName::of(key).is_substitute();
+        let account = key.filter(is_exact).or(self.account);
         Self { account, host: None, security: self.security }
+    }
+
+    /// Like [`Self::in_catalog`], for the definition that `SHOW CREATE` returns in `database`.
+    #[must_use]
+    pub fn as_shown_in(self, database: &str, catalog: &Catalog) -> Self {
+        let host = self.host.as_deref().unwrap_or_default();
+        let name = self.account.as_deref().map(|user| AccountName { user, host });
+        match name.and_then(|name| catalog.passing_definer(database, name)) {
+            Some(key) => Self { account: Some(key), host: None, security: self.security },
+            None => self.in_catalog(catalog),
+        }
     }
 
     /// Fills in the defaults for a statement run by `current_user`.

@@ -541,6 +541,8 @@ pub enum SessionStatement {
     Program,
     /// `SHOW GRANTS [FOR user]`; None means the current user.
     ShowGrants { user: Option<String> },
+    /// `SHOW CREATE USER [user]`; None means the current user.
+    ShowCreateUser { user: Option<String> },
     /// `SHOW TABLE STATUS [FROM db] ..`: the text is sent to all shards.
     ShowTableStatus { database: Option<String> },
     /// `SHOW SHARDS`.

@@ -540,6 +540,7 @@ impl PrivilegeCollector<'_> {
             // Either of two privileges suffices.
             | SessionStatement::ShowBinlog { .. }
             | SessionStatement::ShowGrants { .. }
+            | SessionStatement::ShowCreateUser { .. }
             | SessionStatement::ShowSessions(_)
             | SessionStatement::ShowDatabases { .. }
             | SessionStatement::Use { .. }

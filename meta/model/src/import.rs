@@ -2,6 +2,7 @@
 //! source. The import's progress is in other records, which no proxy reads.
 
 use crate::{
+    account::AccountName,
     catalog::Catalog,
     change::Change,
     id::{Epoch, ShardId},
@@ -12,6 +13,12 @@ use std::ops::Range;
 
 /// The kind of the records that hold an [`ImportRoute`], named by its id.
 pub const ROUTES: &str = "import-route";
+/// The kind of the records that list the accounts which follow a source.
+pub const ACCOUNTS: &str = "import-accounts";
+/// The user name that means the same administrator on a source and in the cluster, whatever its host.
+pub const ADMINISTRATOR: &str = "root";
+/// How the host of a substitute begins. No client's address matches such a host.
+const SUBSTITUTE: &str = "import-";
 /// The cluster version from which every proxy honors routes.
 pub const IMPORT_VERSION: ClusterVersion = ClusterVersion(9);
 /// The shard ids that stand for sources: above those of shards, and below those of read replicas.
@@ -87,6 +94,28 @@ impl ImportRoute {
     }
 }
 
+/// The name of one of an import's [`ACCOUNTS`] records.
+pub fn accounts_record(import: u32, part: u64) -> String {
+    format!("{import}/{part}")
+}
+
+/// The key of the locked account that stands for a definer of an import's source.
+pub fn substitute_key(import: u32, AccountName { user, host }: AccountName<'_>) -> String {
+    AccountName { user, host: &format!("{SUBSTITUTE}{import}:{host}") }.key()
+}
+
+impl AccountName<'_> {
+    /// The definer that this account stands for, if it has a [`substitute_key`].
+    pub fn substituted(self) -> Option<Self> {
+        Some(Self { host: self.host.strip_prefix(SUBSTITUTE)?.split_once(':')?.1, ..self })
+    }
+
+    /// Whether it stands for a definer of an import's source.
+    pub fn is_substitute(self) -> bool {
+        self.substituted().is_some()
+    }
+}
+
 impl ShardId {
     /// Whether this id stands for the source of an import.
     pub fn is_import_source(self) -> bool {
@@ -104,6 +133,18 @@ impl Catalog {
     pub fn import_routes(&self) -> impl Iterator<Item = (ImportRoute, Epoch)> {
         let records = self.records.get(ROUTES).into_iter().flat_map(|records| records.values());
         records.filter_map(|it| Some((serde_json::from_str(&it.text).ok()?, it.version)))
+    }
+
+    /// Returns the key of the account that a routine runs as while its database passes through, and
+    /// its definition is therefore the source's. `None` if its definer is resolved as usual.
+    pub fn passing_definer(&self, database: &str, definer: AccountName<'_>) -> Option<String> {
+        let (route, _) =
+            self.import_routes().find(|(it, _)| it.is_passing() && it.has(database))?;
+        // Earlier releases import accounts without their hosts.
+        self.records.get(ACCOUNTS)?.get(&accounts_record(route.id, 0))?;
+        let substitute = Some(substitute_key(route.id, definer));
+        let own = (definer.user != ADMINISTRATOR).then(|| definer.key());
+        substitute.filter(|key| self.users.contains_key(key)).or(own)
     }
 
     /// Returns the route of one import, with its record's version.

@@ -131,7 +131,7 @@ impl Privileges {
 }
 
 /// The level at which privileges are granted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Scope {
     /// The global level, `*.*`.
     Everywhere,

@@ -70,15 +70,10 @@ impl Requirement {
     }
 }
 
-impl Display for LoginPolicy {
+/// The options that set the limits, each after a space.
+impl Display for AccountLimits {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        f.write_str(match (self.is_role, self.is_locked) {
-            (true, _) => "a role",
-            (false, true) => "ACCOUNT LOCK",
-            (false, false) => "ACCOUNT UNLOCK",
-        })?;
-        write!(f, " REQUIRE {}", self.requires.text())?;
-        let AccountLimits { connections_max, statement_ms_max, rows_max } = self.limits;
+        let AccountLimits { connections_max, statement_ms_max, rows_max } = *self;
         for (name, limit) in [
             ("MAX_USER_CONNECTIONS", f64::from(connections_max)),
             ("MAX_STATEMENT_TIME", statement_ms_max as f64 / 1e3),
@@ -88,6 +83,18 @@ impl Display for LoginPolicy {
                 write!(f, " {name} {limit}")?;
             }
         }
+        Ok(())
+    }
+}
+
+impl Display for LoginPolicy {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str(match (self.is_role, self.is_locked) {
+            (true, _) => "a role",
+            (false, true) => "ACCOUNT LOCK",
+            (false, false) => "ACCOUNT UNLOCK",
+        })?;
+        write!(f, " REQUIRE {}{}", self.requires.text(), self.limits)?;
         match self.password_lifetime_days {
             None => Ok(()),
             Some(0) => f.write_str(" PASSWORD EXPIRE NEVER"),

@@ -1,6 +1,9 @@
-//! The rows of `mysql.user`: the cluster's accounts, in place of one server's own.
+//! `mysql.user` and SHOW CREATE USER: the cluster's accounts, in place of one server's own.
 
-use shardline_model::{account::AccountName, catalog::User, privileges::Privileges};
+use shardline_model::{
+    account::AccountName, catalog::User, privileges::Privileges, roles::Requirement,
+    sql::quote_string,
+};
 
 /// The privileges whose column is not named after them.
 const COLUMNS: [(&str, &str); 5] = [
@@ -48,10 +51,39 @@ pub fn cell(account: &User, column: &str) -> Cell {
             let digits = account.native_verifier.iter().map(|byte| format!("{byte:02X}"));
             Cell::Text(format!("*{}", String::from_iter(digits)))
         }
-        "authentication_string" => text(&account.sha2_verifier),
+        "authentication_string" => match &account.ed25519_key {
+            Some(key) => Cell::Text(data_encoding::BASE64_NOPAD.encode(key)),
+            None => text(&account.sha2_verifier),
+        },
         "max_user_connections" => Cell::Number(login.limits.connections_max.into()),
         "max_statement_time" => Cell::Number(login.limits.statement_ms_max.div_ceil(1_000)),
         "max_questions" | "max_updates" | "max_connections" => Cell::Number(0),
         _ => text(""),
     }
+}
+
+/// Returns the statement of SHOW CREATE USER.
+pub fn create_statement(account: &User) -> String {
+    let login = &account.admission;
+    let mut clauses = vec![format!("CREATE USER {}", AccountName::of(&account.name).in_sql())];
+    if let [Cell::Text(plugin), Cell::Text(hash)] =
+        ["plugin", "authentication_string"].map(|column| cell(account, column))
+        && !hash.is_empty()
+    {
+        clauses.push(format!("IDENTIFIED WITH {plugin} AS {}", quote_string(&hash)));
+    }
+    if login.requires != Requirement::Nothing {
+        clauses.push(format!("REQUIRE {}", login.requires.text()));
+    }
+    if login.limits != Default::default() {
+        clauses.push(format!("WITH{}", login.limits));
+    }
+    clauses.extend(match login.password_lifetime_days {
+        _ if account.password_age.is_expired => Some("PASSWORD EXPIRE".to_owned()),
+        None => None,
+        Some(0) => Some("PASSWORD EXPIRE NEVER".to_owned()),
+        Some(days) => Some(format!("PASSWORD EXPIRE INTERVAL {days} DAY")),
+    });
+    clauses.extend(login.is_locked.then(|| "ACCOUNT LOCK".to_owned()));
+    clauses.join(" ")
 }

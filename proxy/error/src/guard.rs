@@ -21,7 +21,7 @@ impl SqlError {
     pub fn follows_source(import: u32) -> Self {
         let text = format!(
             "The database is read-only, because it follows the source of import {import}. Hint: \
-             write to the source, or run `shardline import cutover {import}`"
+             see `shardline import status {import}`, then write to the source or cut over"
         );
         Self::new(1290, b"HY000", "follows_source", RetryClass::Never, text)
     }

@@ -1,144 +1,118 @@
 //! Chooses the definers of imported objects, so that each has the access that it had on the source.
-//! A definer that the cluster lacks gets a substitute: a locked account that no client can match.
 
 use crate::{
-    accounts::{GrantLine, grant, grants_hash, read_grants, set_grants},
+    accounts::grants::SourceName,
+    dialect,
     error::Result,
-    job::{Job, ObjectKind},
-    objects::Object,
+    job::{Job, Name, ObjectKind, State},
+    objects::{KINDS, Object},
     server::Server,
-    tracker::Tracker,
 };
-use shardline_binlog::Family;
-use shardline_meta_client::MetaClient;
 use shardline_model::{
-    account::{ACCOUNTS_VERSION, AccountName},
-    catalog::User,
-    change::Change,
-    definer::is_backend_account,
-    sql::quote_identifier,
+    account::AccountName, catalog::Catalog, definer::is_backend_account, import::substitute_key,
 };
+use shardline_router::cursor::Cursor;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// ER_NONEXISTING_GRANT: the source has no such account.
-const NO_SUCH_GRANT: u16 = 1141;
-const SUBSTITUTE_HOST: &str = "0.0.0.0";
-/// What the substitute of an administrator may do outside the imported databases.
-const DATA_PRIVILEGES: &str = "GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON *.* TO x";
+/// ER_NONEXISTING_GRANT: the server has no such account.
+pub(crate) const NO_SUCH_GRANT: u16 = 1141;
 
-/// Chooses the definer that an object of the cluster gets on the old server.
-pub(crate) fn for_source(object: &mut Object, job: &Job) {
+/// The source's objects, each with the account that it runs as.
+#[derive(Default)]
+pub(crate) struct Definers(BTreeMap<(ObjectKind, Name), Option<SourceName>>);
+
+impl Definers {
+    /// Reads the objects that are new or have changed.
+    pub(crate) async fn refresh(&mut self, source: &mut Server, job: &Job) -> Result<()> {
+        let mut known = std::mem::take(&mut self.0);
+        known.retain(|object, _| !job.checkpoint.stale.contains(object));
+        for kind in KINDS.into_iter().filter(|kind| *kind != ObjectKind::Sequence) {
+            for database in &job.settings.databases {
+                for (name, _) in source.objects(database, kind).await? {
+                    let definer = match known.remove(&(kind, name.clone())) {
+                        Some(definer) => definer,
+                        None => match source.object(kind, &name).await {
+                            Ok(object) => {
+                                object.runs_as().and_then(|_| definer_of(&object, source))
+                            }
+                            Err(error) if error.is_rejection() => continue,
+                            Err(error) => return Err(error),
+                        },
+                    };
+                    self.0.insert((kind, name), definer);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The definers, and the accounts that have substitutes among the `imported` keys.
+    pub(crate) fn accounts<'k>(
+        &self,
+        import: u32,
+        imported: impl Iterator<Item = &'k String>,
+    ) -> BTreeSet<SourceName> {
+        let earlier = imported.filter_map(|key| {
+            let name = AccountName::of(key).substituted()?;
+            (substitute_key(import, name) == *key).then(|| SourceName::new(name.user, name.host))
+        });
+        self.0.values().flatten().cloned().chain(earlier).collect()
+    }
+
+    /// Has the objects created again that belong to a new account of the cluster.
+    pub(crate) fn invalidate_objects_of(&self, key: &str, job: &mut Job) {
+        let import = job.id;
+        let is_meant =
+            |it: &SourceName| it.key() == key || substitute_key(import, it.as_account()) == key;
+        for (object, definer) in &self.0 {
+            if job.state != State::Preparing && definer.as_ref().is_some_and(is_meant) {
+                job.checkpoint.stale.insert(object.clone());
+                job.checkpoint.has_stale_list = true;
+            }
+        }
+    }
+}
+
+/// The account of an object's `DEFINER` clause. A cluster shows a backend account for none.
+pub(crate) fn definer_of(object: &Object, server: &Server) -> Option<SourceName> {
+    let tokens = &dialect::tokens(object.definer()?.0.as_bytes(), "")?;
+    let name = SourceName::take(&mut Cursor { tokens, index: 2 })?;
+    let is_backend = is_backend_account(&name.user) && !name.as_account().is_substitute();
+    Some(name).filter(|_| !(is_backend && server.is_shardline()))
+}
+
+/// Chooses the definer that an object of the source gets in the cluster.
+pub(crate) fn for_cluster(object: &mut Object, source: &Server, catalog: &Catalog, import: u32) {
+    let Some(name) = definer_of(object, source) else { return };
+    let key = substitute_key(import, name.as_account());
+    // The cluster would ignore the name of a backend account, and SQL SECURITY with it.
+    if catalog.users.contains_key(&key) || is_backend_account(&name.user) {
+        object.set_definer(&format!("DEFINER={}", AccountName::of(&key).in_sql()));
+    }
+}
+
+/// Gives a trigger or an event the definer that it had on the old server.
+pub(crate) fn restore_recorded(object: &mut Object, job: &Job) {
     let is_recorded = matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event);
     let recorded = job.switch.definers.iter().find(|(name, _)| *name == object.name);
     if let Some((_, clause)) = recorded.filter(|_| is_recorded) {
         object.set_definer(clause);
-    } else if object.definer().is_some_and(|(clause, _)| clause.contains(SUBSTITUTE_HOST)) {
-        object.set_definer("");
     }
 }
 
-/// Chooses the definer that an object of the source gets in the cluster.
-pub(crate) async fn for_cluster(
-    object: &mut Object,
-    (source, cluster): (&mut Server, &mut Server),
-    meta: &MetaClient,
-    job: &mut Job,
-) -> Result<()> {
-    let Some((clause, original)) = object.definer() else { return Ok(()) };
-    let account = account_of(clause);
-    let mut user = original.clone();
-    if is_backend_account(&user) && !source.is_shardline() {
-        // The cluster would take it for an object of Shardline 0.2, and ignore SQL SECURITY.
-        user.insert_str(0, "imported_");
-        object.set_definer(&format!("DEFINER={}", quote_identifier(&user)));
+/// Chooses a definer that the old server has. Returns false if that is the import's own account.
+pub(crate) async fn for_source(object: &mut Object, source: &mut Server) -> Result<bool> {
+    let Some(mut name) = definer_of(object, source) else { return Ok(true) };
+    if let Some(original) = name.as_account().substituted() {
+        name = SourceName::new(original.user, original.host);
+        object.set_definer(&format!("DEFINER={}", name.in_sql()));
     }
-    // Whether the cluster's account of this name is another one than the definer.
-    let is_namesake = match job.accounts.get(&user) {
-        Some(imported) => AccountName { user: &user, host: &imported.host }.in_sql() != account,
-        None => job.settings.with_accounts && user != "root",
-    };
-    if object.runs_as().is_none() || (meta.catalog().users.contains_key(&user) && !is_namesake) {
-        return Ok(());
-    }
-    if is_backend_account(&user) || meta.catalog().version < ACCOUNTS_VERSION {
-        if meta.catalog().users.contains_key(&user) {
-            return Ok(());
+    match source.run(format!("SHOW GRANTS FOR {}", name.in_sql())).await {
+        Err(error) if error.code() == Some(NO_SUCH_GRANT) => {
+            object.set_definer("");
+            Ok(false)
         }
-        job.note(format!(
-            "The objects of {original} have no definer, as the cluster lacks that account."
-        ));
-        object.set_definer("");
-        return Ok(());
+        Err(error) if !error.is_rejection() => Err(error),
+        _ => Ok(true),
     }
-    // An object whose definer is gone fails on the source too.
-    if !meta.catalog().users.contains_key(&user) && lacks_definer(source, &account).await? {
-        return Ok(());
-    }
-    let name = AccountName { user: &user, host: SUBSTITUTE_HOST };
-    if !meta.catalog().users.contains_key(&name.key()) {
-        let mut substitute = User { name: name.key(), ..User::default() };
-        substitute.admission.is_locked = true;
-        meta.propose(Change::PutUser(substitute)).await?;
-    }
-    let note =
-        format!("The objects of {original} belong to the locked account {name}. Check its grants.");
-    if !job.substitutes.contains_key(&name.key()) {
-        let lines = substitute_grants(source, &account, job).await?;
-        grant(cluster, (&name.in_sql(), &user), &lines, job).await?;
-        job.substitutes.insert(name.key(), (account, grants_hash(&lines)));
-        job.note(note);
-    }
-    object.set_definer(&format!("DEFINER={}", name.in_sql()));
-    Ok(())
-}
-
-/// Gives the substitutes the current grants of their accounts.
-pub(crate) async fn update_substitutes(
-    (source, cluster): (&mut Server, &mut Server),
-    tracker: &mut Tracker,
-) -> Result<()> {
-    for (key, (account, before)) in tracker.job.substitutes.clone() {
-        let lines = substitute_grants(source, &account, &tracker.job).await?;
-        if grants_hash(&lines) != before && tracker.importer.meta.catalog().users.contains_key(&key)
-        {
-            set_grants(cluster, &key, &lines, tracker).await?;
-            tracker.job.substitutes.insert(key, (account, grants_hash(&lines)));
-        }
-    }
-    Ok(())
-}
-
-/// Returns the quoted account of a `DEFINER` clause.
-pub(crate) fn account_of(clause: &str) -> String {
-    clause.split_once('=').unwrap_or_default().1.replace('"', "`")
-}
-
-/// Whether a server is known not to have an account.
-pub(crate) async fn lacks_definer(server: &mut Server, account: &str) -> Result<bool> {
-    match server.run(format!("SHOW GRANTS FOR {account}")).await {
-        Err(error) if error.is_rejection() => Ok(error.code() == Some(NO_SUCH_GRANT)),
-        shown => shown.map(|()| false),
-    }
-}
-
-/// Returns the account's own grants. Where those cannot be imported, it gets the imported databases.
-async fn substitute_grants(
-    source: &mut Server,
-    account: &str,
-    job: &Job,
-) -> Result<Vec<GrantLine>> {
-    let mut own = match read_grants(source, account).await {
-        Err(error) if error.code() == Some(NO_SUCH_GRANT) => return Ok(Vec::new()),
-        Err(error) if error.is_rejection() => Vec::new(),
-        read => Some(read?).filter(|it| !it.is_restricted).map(|it| it.lines).unwrap_or_default(),
-    };
-    // MariaDB enables no role for a definer.
-    own.retain(|it| it.scope.is_some() || source.family() == Family::Mysql);
-    let is_administrator = own.iter().any(GrantLine::is_administrative);
-    if !(own.is_empty() || is_administrator || own.iter().any(|it| it.scope.is_none())) {
-        return Ok(own);
-    }
-    let databases = job.settings.databases.iter();
-    let lines = databases.map(|it| format!("GRANT ALL ON {}.* TO x", quote_identifier(it)));
-    let lines = lines.chain(is_administrator.then(|| DATA_PRIVILEGES.to_owned()));
-    Ok(lines.filter_map(|it| GrantLine::parse(&it)).map(GrantLine::without_wildcards).collect())
 }

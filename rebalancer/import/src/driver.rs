@@ -2,7 +2,7 @@
 //! sessions, and the work continues from the last checkpoint.
 
 use crate::{
-    Importer, POLL_INTERVAL,
+    Importer, POLL_INTERVAL, accounts,
     error::{ImportError, Result},
     job::{self, JOBS, Job, OldServer, Request, State},
     link::Link,
@@ -27,7 +27,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const RETRIES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 5_000 };
+const RETRIES: BackoffConfig = BackoffConfig { first_ms: 100, longest_ms: 1_000 };
 /// An import that has worked for this long starts its retries anew.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 /// The interval at which idle sessions are used, so that no server closes them.
@@ -276,6 +276,7 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
                     .run(format!("DROP DATABASE IF EXISTS {}", quote_identifier(database)))
                     .await?;
             }
+            accounts::drop_unused(tracker).await?;
         }
         let tidied = async {
             match request {
@@ -337,9 +338,10 @@ async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
     link.create_triggers(&triggers, tracker).await
 }
 
-/// Removes the rehearsal's records, and the cluster binlog if only this import needed it.
+/// Removes the records of accounts and rehearsals, and the cluster binlog if only this import needed it.
 async fn forget(tracker: &mut Tracker) -> Result<()> {
     let (importer, id) = (tracker.importer.clone(), tracker.job.id);
+    accounts::forget(&importer, id).await?;
     let catalog = importer.fresh_catalog().await?;
     for (name, from) in rehearsal::records(&catalog, id) {
         let kind = rehearsal::KIND.to_owned();

@@ -10,10 +10,7 @@ use shardline_model::{
     import::{Side, SourceLogin},
     sql::quote_qualified,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeSet, fmt};
 
 /// The kind of the records that hold a [`Job`], named by its id.
 pub const JOBS: &str = "import";
@@ -197,6 +194,13 @@ pub struct LeftOut {
     pub reason: String,
 }
 
+impl LeftOut {
+    /// Whether it is an account or a grant. These do not prevent a cutover.
+    pub(crate) fn is_of_account(&self) -> bool {
+        ["account", "grant"].contains(&&*self.kind)
+    }
+}
+
 /// A row that differs between the sides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DifferingRow {
@@ -249,20 +253,6 @@ pub struct SwitchState {
     pub written_directly: BTreeSet<Option<Name>>,
 }
 
-/// An account of the source that the cluster has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ImportedAccount {
-    /// Its host on the source.
-    pub host: String,
-    /// Whether this import has created it, and may therefore drop it or change how it logs in.
-    pub is_own: bool,
-    /// Hashes of its password, its login restrictions and its grants on the source. Each part is
-    /// imported only when it changes there. `None` while the account is being created.
-    pub parts: Option<[u64; 3]>,
-    /// A hash of its grants in the cluster, as long as all of them are from this import.
-    pub granted: Option<u64>,
-}
-
 /// An import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "ImportJob")]
@@ -287,12 +277,6 @@ pub struct Job {
     pub problem: Option<String>,
     /// The serial of the last request that was handled, and why that failed.
     pub answered: (u64, Option<String>),
-    #[serde(default)]
-    pub accounts: BTreeMap<String, ImportedAccount>,
-    /// The keys of the substitutes for definers, each with the quoted account that it stands for and
-    /// a hash of that one's grants.
-    #[serde(default)]
-    pub substitutes: BTreeMap<String, (String, u64)>,
 }
 
 /// What a cutover does to the old server.
@@ -404,8 +388,6 @@ impl Job {
             notes: Vec::new(),
             problem: None,
             answered: (0, None),
-            accounts: BTreeMap::new(),
-            substitutes: BTreeMap::new(),
         }
     }
 
@@ -437,8 +419,11 @@ impl Job {
     pub(crate) fn leave_out(&mut self, kind: &str, name: String, reason: String) {
         tracing::warn!(import = self.id, kind, name, reason, "an object is left out");
         self.left_out.retain(|it| it.kind != kind || it.name != name);
-        if self.left_out.len() < LISTED_MAX {
-            self.left_out.push(LeftOut { kind: kind.to_owned(), name, reason: shortened(reason) });
+        let entry = LeftOut { kind: kind.to_owned(), name, reason: shortened(reason) };
+        // Accounts must not take the places of objects, which prevent a cutover.
+        let alike = self.left_out.iter().filter(|it| it.is_of_account() == entry.is_of_account());
+        if alike.count() < LISTED_MAX {
+            self.left_out.push(entry);
         } else {
             self.note(format!("More than {LISTED_MAX} objects are left out. The log names all."));
         }

@@ -42,6 +42,7 @@ use shardline_mysql::account::{Account, Endpoint};
 use shardline_passthrough::sampler::Sampled;
 use std::{sync::Arc, time::Duration};
 
+pub use accounts::ImportedAccount;
 pub use error::ImportError;
 
 /// How often an idle process looks for imports.

@@ -3,7 +3,7 @@
 use crate::{
     accounts,
     copy::{CHUNK_ROWS, TableCopy},
-    definers::update_substitutes,
+    definers::Definers,
     dialect::Dialect,
     error::{ImportError, Result},
     follow::Follower,
@@ -19,7 +19,13 @@ use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
 use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
 use shardline_router::lexer::SqlMode;
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// The interval at which accounts are imported while a copy keeps the binlog from being read.
+const ACCOUNTS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Sessions on the origin and the target. After an error they are dropped, which rolls back.
 pub(crate) struct Link {
@@ -33,6 +39,9 @@ pub(crate) struct Link {
     /// Whether the origin stores the names of databases and tables in lower case.
     pub(crate) folds_names: bool,
     pub(crate) follower: Follower,
+    definers: Definers,
+    /// When the accounts were last imported.
+    accounts_at: Instant,
 }
 
 impl Link {
@@ -48,15 +57,28 @@ impl Link {
             )));
         }
         if job.state != State::Preparing && job.origin == Side::Source {
-            source_history::check(&sides.source, &mut origin, &mut job.checkpoint).await?;
+            let checked =
+                source_history::check(&sides.source, &mut origin, &mut job.checkpoint).await;
+            source_history::update_fence(tracker).await.and(checked)?;
         }
+        let job = &tracker.job;
         let mut target = sides.writer(other(job.origin)).open().await?;
         if target.side == Side::Source {
             take_over(&mut target, job.id).await?;
         }
         let dialect = target.dialect().await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
-        Ok(Self { sides, origin, log, target, dialect, folds_names, follower: Follower::default() })
+        Ok(Self {
+            sides,
+            origin,
+            log,
+            target,
+            dialect,
+            folds_names,
+            follower: Follower::default(),
+            definers: Definers::default(),
+            accounts_at: Instant::now(),
+        })
     }
 
     /// Whether the two sides are of different release series.
@@ -87,6 +109,9 @@ impl Link {
     /// Replaces the objects that have changed on the origin.
     pub(crate) async fn sync_objects(&mut self, tracker: &mut Tracker) -> Result<()> {
         if tracker.job.checkpoint.has_stale_list {
+            if self.target.side == Side::Cluster {
+                self.import_accounts(tracker).await?;
+            }
             self.sync_kinds(&KINDS, tracker).await?;
             tracker.job.checkpoint.has_stale_list = false;
             tracker.save().await?;
@@ -97,12 +122,8 @@ impl Link {
     /// Updates the cluster's substitutes for definers, and its accounts if the operator asked for them.
     pub(crate) async fn import_accounts(&mut self, tracker: &mut Tracker) -> Result<()> {
         self.follower.has_current_accounts = true;
-        Box::pin(update_substitutes((&mut self.origin, &mut self.target), tracker)).await?;
-        if !tracker.job.settings.with_accounts {
-            return Ok(());
-        }
-        let both = (&mut self.origin, &mut self.target);
-        let done = Box::pin(accounts::import(both, tracker)).await;
+        self.accounts_at = Instant::now();
+        let done = Box::pin(accounts::sync(&mut self.origin, &mut self.definers, tracker)).await;
         done.map_err(|error| error.during("import the accounts"))
     }
 
@@ -126,7 +147,6 @@ impl Link {
         for name in names {
             tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name).await?;
         }
-        // A grant on a column needs its table, and a routine its definer.
         self.import_accounts(tracker).await?;
         use ObjectKind::{Function, Procedure, View};
         self.sync_kinds(&[Function, Procedure, View], tracker).await?;
@@ -192,6 +212,11 @@ impl Link {
                     return Ok(());
                 }
                 return Err(error.during(format!("copy {name}")));
+            }
+            if self.target.side == Side::Cluster && self.accounts_at.elapsed() >= ACCOUNTS_INTERVAL
+            {
+                Box::pin(accounts::sync(copy.origin, &mut self.definers, tracker)).await?;
+                self.accounts_at = Instant::now();
             }
             if tracker.job.state == State::Copying {
                 let (copied, progress) = (copier.progress(), &mut tracker.job.copy);

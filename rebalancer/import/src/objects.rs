@@ -7,17 +7,21 @@
 use crate::{
     definers,
     dialect::{self, Dialect},
-    error::Result,
+    error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
     server::Server,
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{import::Side, sql::quote_string};
 use shardline_router::{definer::Clauses, lexer::SqlMode, utf8_literal};
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 /// ER_SPECIFIC_ACCESS_DENIED_ERROR: the account may not name another definer.
 const DEFINER_DENIED: u16 = 1227;
+const DEFINER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// All kinds, in the order in which they are created.
 pub(crate) const KINDS: [ObjectKind; 6] = {
@@ -163,13 +167,8 @@ impl Server {
             object.create = dialect::disabled(&object.create, &sql_mode);
             self.run(format!("SET time_zone = {}", quote_string(zone))).await?;
         }
-        let mut has_definer = true;
-        if let Some((clause, _)) = object.definer().filter(|_| self.side == Side::Source)
-            && definers::lacks_definer(self, &definers::account_of(clause)).await?
-        {
-            object.set_definer("");
-            has_definer = false;
-        }
+        let has_definer =
+            self.side != Side::Source || definers::for_source(&mut object, self).await?;
         let mut created = self.run_create(&object, dialect).await.map(|()| has_definer);
         if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
             object.set_definer("");
@@ -198,6 +197,18 @@ pub(crate) struct Pair<'p> {
     pub(crate) origin: &'p mut Server,
     pub(crate) target: &'p mut Server,
     pub(crate) dialect: &'p Dialect,
+}
+
+/// Has the origin's routines, views and events created again, since the target may have old ones.
+pub(crate) async fn invalidate_programs(origin: &mut Server, job: &mut Job) -> Result<()> {
+    for kind in [ObjectKind::Function, ObjectKind::Procedure, ObjectKind::View, ObjectKind::Event] {
+        for database in &job.settings.databases {
+            let listed = origin.objects(database, kind).await?;
+            job.checkpoint.stale.extend(listed.into_iter().map(|(name, _)| (kind, name)));
+        }
+    }
+    job.checkpoint.has_stale_list = true;
+    Ok(())
 }
 
 /// Returns the objects that a forced cutover has left on the old server, if that is the `target`.
@@ -251,9 +262,12 @@ pub(crate) async fn sync(
             let created = async {
                 let mut object = origin.object(kind, &name).await?;
                 match target.side {
-                    Side::Source => definers::for_source(&mut object, job),
+                    Side::Source => {
+                        await_definer(&mut object, origin, meta).await?;
+                        definers::restore_recorded(&mut object, job);
+                    }
                     Side::Cluster => {
-                        definers::for_cluster(&mut object, (origin, target), meta, job).await?
+                        definers::for_cluster(&mut object, origin, &meta.catalog(), job.id)
                     }
                 }
                 target.create_object(&object, dialect).await
@@ -277,6 +291,28 @@ pub(crate) async fn sync(
         job.leave_out(kind.word(), name.to_string(), reason);
     }
     job.checkpoint.stale.retain(|(kind, _)| !kinds.contains(kind));
+    Ok(())
+}
+
+/// While the cluster creates or renames a view, it shows the shard's definer and `SQL SECURITY`.
+async fn await_definer(object: &mut Object, cluster: &mut Server, meta: &MetaClient) -> Result<()> {
+    let deadline = Instant::now() + DEFINER_WAIT_MAX;
+    while object.kind == ObjectKind::View
+        && definers::definer_of(object, cluster).is_none()
+        && meta
+            .catalog()
+            .table(&object.name.0, &object.name.1)
+            .is_none_or(|it| it.definer.is_some())
+    {
+        if Instant::now() >= deadline {
+            return Err(ImportError::Blocked(format!(
+                "a change of view {} has not ended",
+                object.name
+            )));
+        }
+        tokio::time::sleep(crate::POLL_INTERVAL).await;
+        *object = cluster.object(object.kind, &object.name).await?;
+    }
     Ok(())
 }
 

@@ -4,10 +4,12 @@
 
 use crate::{
     error::{ImportError, Result},
-    job::{Checkpoint, Landmark, Position},
+    job::{Checkpoint, Job, Landmark, Position, State},
     server::{Address, Server},
+    tracker::Tracker,
 };
 use shardline_binlog::{EventHeader, EventKind};
+use shardline_model::import::ImportRoute;
 use shardline_mysql::connection::Error;
 
 /// The offset of a binlog file's first event.
@@ -65,6 +67,22 @@ pub(crate) async fn check(
          `import cancel --force`",
         address.name, checkpoint.position
     )))
+}
+
+/// Stops passing statements through to a source that has lost history, and serves the copy read-only
+/// instead, if that is complete. They pass again when the source is back on its own disk.
+pub(crate) async fn update_fence(tracker: &Tracker) -> Result<()> {
+    let Job { settings, state, checkpoint, .. } = &tracker.job;
+    let is_fenced =
+        checkpoint.has_lost_history && *state == State::Ready && checkpoint.partial.is_empty();
+    let passes_through = !settings.follows_only && !is_fenced;
+    if let Some((route, version)) = tracker.route().await?
+        && route.passes_through != passes_through
+    {
+        let changed = ImportRoute { passes_through, ..route };
+        tracker.importer.meta.propose(changed.put(Some(version))).await?;
+    }
+    Ok(())
 }
 
 async fn has_event(address: &Address, landmark: &Landmark) -> Result<bool, Error> {

@@ -103,7 +103,7 @@ impl Link {
         for database in tracker.job.settings.databases.clone() {
             for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
                 let mut trigger = self.origin.object(ObjectKind::Trigger, &name).await?;
-                definers::for_source(&mut trigger, &tracker.job);
+                definers::restore_recorded(&mut trigger, &tracker.job);
                 triggers.push(trigger);
             }
         }
@@ -210,6 +210,9 @@ impl Link {
             primary_end = Some(primary.binlog_status().await?.0);
         }
         self.catch_up(tracker).await?;
+        if is_cutover && !self.follower.has_current_accounts {
+            self.import_accounts(tracker).await?;
+        }
         if is_cutover && !primary.is_shardline() {
             // A cluster's binlog has no savepoints, which mark the import's own writes.
             let applied = tracker.job.checkpoint.position.clone();
@@ -281,7 +284,7 @@ struct Finish<'f> {
 /// The target has the objects in `kept`, although they are listed as left out.
 fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
     let job = &tracker.job;
-    let is_lost = |it: &&LeftOut| !["account", "grant"].contains(&&*it.kind) && !kept.contains(it);
+    let is_lost = |it: &&LeftOut| !it.is_of_account() && !kept.contains(it);
     let mut objects = job.left_out.iter().filter(is_lost);
     let reason = if job.checkpoint.is_suspect {
         "the copy must be verified again first; retry when that has ended".to_owned()

@@ -116,16 +116,16 @@ impl Link {
         {
             return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));
         }
-        // The cluster may have more keys, for its shard keys and global indexes.
-        let needs_keys = self.target.side == shardline_model::import::Side::Cluster;
+        // The families differ in which checks they add and enforce.
+        let has_same_family = self.origin.family() == self.target.family();
         Ok(match (wanted, self.target.visible_schema(name).await?) {
             (Some(_), None) => Err(DifferenceKind::Missing),
             (None, Some(_)) => Err(DifferenceKind::Extra),
             (Some(wanted), Some(found))
                 if differing_column(&wanted, &found).is_some()
                     || !has_same_foreign_keys(&wanted.create, &found.create)
-                    || (needs_keys
-                        && missing_constraint(&wanted.create, &found.create).is_some()) =>
+                    || missing_constraint(&wanted.create, &found.create).is_some()
+                    || (has_same_family && count_checks(&wanted) != count_checks(&found)) =>
             {
                 Err(DifferenceKind::Changed)
             }
@@ -165,7 +165,7 @@ impl Link {
             columns = self.compare_definitions(name, tracker).await?;
         }
         if let Err(kind) = columns {
-            result.add(name, "the table's columns".to_owned(), kind, repairs);
+            result.add(name, "the table's columns or constraints".to_owned(), kind, repairs);
             if repairs {
                 self.copy_anew(slice::from_ref(name), tracker).await?;
             }
@@ -263,6 +263,12 @@ impl Link {
         }
         Ok(differences)
     }
+}
+
+/// Counts the `CHECK` constraints. Versions print their names and expressions differently.
+fn count_checks(table: &TableSchema) -> Option<usize> {
+    let tokens = crate::dialect::tokens(table.create.as_bytes(), "")?;
+    Some((0..tokens.len()).filter(|at| tokens.is_keyword(*at, "CHECK")).count())
 }
 
 fn condition(shape: &Shape, key: &Key) -> String {

@@ -227,9 +227,6 @@ impl PrivilegeCollector<'_> {
                 self.everywhere(Privileges::ALL);
             }
         }
-        if cursor.are("SHOW CREATE USER") {
-            return self.table("mysql", "user", Privileges::SELECT);
-        }
         let replicas = ["SHOW SLAVE", "SHOW ALL SLAVES", "SHOW REPLICA", "SHOW ALL REPLICAS"];
         if replicas.iter().any(|words| cursor.are(words)) {
             return self.everywhere(Privileges::REPLICATION_CLIENT);

@@ -123,7 +123,7 @@ fn list<T>(
 }
 
 /// Parses `name[@host]` into the account's key; None means the current user.
-fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
+pub(super) fn account(cursor: &mut Cursor<'_, '_>) -> Result<Option<String>, Refusal> {
     if cursor.accept_any(&["CURRENT_USER", "USER", "SESSION_USER"]) {
         if cursor.accept_kind(TokenKind::LeftParen) && !cursor.accept_kind(TokenKind::RightParen) {
             return Err(cursor.unexpected(")"));

@@ -119,6 +119,11 @@ pub(super) fn recognise(
         end(cursor)?;
         return session(SessionStatement::ShowBinlog { files: true });
     }
+    if cursor.accept("CREATE USER") {
+        let user = if cursor.at_end() { None } else { super::account::account(cursor)? };
+        end(cursor)?;
+        return session(SessionStatement::ShowCreateUser { user });
+    }
     if cursor.accept("GRANTS") {
         return session(grants(cursor)?);
     }

@@ -104,6 +104,47 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn an_old_disk_gets_neither_a_rollback_nor_passing_writes() -> Result<()> {
+        let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source.run(&BALANCES).await?;
+        source
+            .run(&["CREATE TABLE shop.u LIKE shop.t", "CREATE VIEW shop.v AS SELECT 1 n"])
+            .await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        source.run(&["CREATE OR REPLACE DEFINER = migrator VIEW shop.v AS SELECT 1 n"]).await?;
+        source.server.take_image()?;
+        let mut client = cluster.connect().await?;
+        let changes = [
+            "ALTER TABLE shop.t ADD CHECK (balance >= 0)",
+            "ALTER TABLE shop.u ADD UNIQUE (balance)",
+            "ALTER VIEW shop.v AS SELECT 2 n",
+        ];
+        sql::run(&mut client, &changes).await?;
+        for _ in 0..2 {
+            import.ends_with(0, "verify 1").await?;
+        }
+        source.server.restore_image().await?;
+        source.server.restart().await?;
+        wait_for_status(&import, "may have written to any table").await?;
+        ensure!(import.ends_with(1, "rollback 1 --yes").await?.contains("2 rows differ"));
+        import.ends_with(0, "verify 1 --repair").await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+        sql::error_of(&mut client, "UPDATE shop.t SET balance = -1").await?;
+        ensure!(sql::value(&mut client, "SELECT n FROM shop.v").await? == "2");
+
+        source.server.take_image()?;
+        sql::run(&mut client, &["UPDATE shop.t SET balance = 5"]).await?;
+        import.ends_with(0, "verify 1").await?;
+        source.server.restore_image().await?;
+        source.server.restart().await?;
+        wait_for_status(&import, "has lost history").await?;
+        ensure!(sql::error_of(&mut client, "UPDATE shop.t SET balance = 6").await? == 1290);
+        ensure!(sql::value(&mut client, "SELECT balance FROM shop.t").await? == "5");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn direct_writes_to_the_old_server_are_not_overwritten() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         source.run(&BALANCES).await?;

@@ -98,7 +98,11 @@ mod tests {
         ),
         (
             (shardline_model::import::ImportRoute, shardline_import::rehearsal::Report),
-            (shardline_import::job::Job, shardline_import::job::Control),
+            (
+                shardline_import::job::Job,
+                shardline_import::job::Control,
+                shardline_import::ImportedAccount,
+            ),
         ),
         (
             (shardline_policy::StatementRule, shardline_policy::SqlAuditPolicy),

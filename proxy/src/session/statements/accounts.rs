@@ -71,9 +71,9 @@ impl Session {
         Err(SqlError::accounts_not_changed(&last).into())
     }
 
-    /// Runs SHOW GRANTS. Showing another account's grants requires SELECT on `mysql`.
-    pub(super) fn grants_table(&self, user: Option<&str>) -> Result<Table, SqlError> {
-        let (key, catalog) = (user.unwrap_or(&self.account), self.exec.catalog());
+    /// Returns the key of an account to show. Another than the session's needs SELECT on `mysql`.
+    fn shown_account<'k>(&self, key: &'k str) -> Result<&'k str, SqlError> {
+        let catalog = self.exec.catalog();
         // Tools ask for `root@localhost` where the cluster has only `root`.
         let user = if catalog.users.contains_key(key) { key } else { AccountName::of(key).user };
         if user != self.account {
@@ -81,6 +81,24 @@ impl Session {
             let need = PrivilegeRequirement::Database { name: "mysql".to_owned(), privileges };
             self.check_needs(&[need], &catalog)?;
         }
+        Ok(user)
+    }
+
+    /// Runs SHOW CREATE USER.
+    pub(super) fn create_user_table(&self, user: Option<&str>) -> Result<Table, SqlError> {
+        let (key, catalog) =
+            (self.shown_account(user.unwrap_or(&self.account))?, self.exec.catalog());
+        let found = catalog.users.get(key).filter(|it| !it.admission.is_role);
+        let found = found.ok_or_else(SqlError::no_such_account)?;
+        let mut table = Table::of_text(&[&format!("CREATE USER for {}", AccountName::of(key))]);
+        table.push([Some(shardline_accounts::user_table::create_statement(found))]);
+        Ok(table)
+    }
+
+    /// Runs SHOW GRANTS.
+    pub(super) fn grants_table(&self, user: Option<&str>) -> Result<Table, SqlError> {
+        let (key, catalog) = (user.unwrap_or(&self.account), self.exec.catalog());
+        let user = self.shown_account(key)?;
         let Some(found) = catalog.users.get(user) else {
             let AccountName { user, host } = AccountName::of(key);
             return Err(SqlError::no_such_grant(user, host));

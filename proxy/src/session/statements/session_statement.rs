@@ -207,6 +207,10 @@ impl Session {
                 let table = self.grants_table(user.as_deref())?;
                 return self.exec.answer_table(&table, protocol, position);
             }
+            SessionStatement::ShowCreateUser { user } => {
+                let table = self.create_user_table(user.as_deref())?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
             SessionStatement::ShowShards => {
                 let table = self.shards_table();
                 return self.exec.answer_table(&table, protocol, position);
@@ -301,6 +305,9 @@ impl Session {
             }
             SessionStatement::ShowGrants { user } => {
                 self.grants_table(user.as_deref()).map(|table| table.columns).unwrap_or_default()
+            }
+            SessionStatement::ShowCreateUser { user } => {
+                self.create_user_table(user.as_deref()).map(|it| it.columns).unwrap_or_default()
             }
             SessionStatement::ShowTableStatus { .. } => Table::of_text(&TABLE_STATUS).columns,
             SessionStatement::MaintainTables { .. } => Table::of_text(&maintain::COLUMNS).columns,

@@ -5,7 +5,7 @@ use super::{
     Severity::{Obstacle, Warning},
 };
 use crate::{
-    accounts::GrantLine,
+    accounts::grants::Grants,
     error::Result,
     follow::Reader,
     job::Settings,
@@ -173,17 +173,13 @@ async fn check_privileges(
     settings: &Settings,
     report: &mut Report,
 ) -> Result<bool> {
-    let lines = source.texts("SHOW GRANTS").await?;
-    let lines: Vec<GrantLine> = lines.iter().filter_map(|[line]| GrantLine::parse(line)).collect();
+    let lines = source.texts::<1>("SHOW GRANTS").await?.concat();
+    let privileges = Grants::parse(&lines, None).privileges(&settings.databases);
     let mut may_read = true;
     for database in &settings.databases {
-        let whole = lines
-            .iter()
-            .filter(|it| it.reaches(database) && it.scope.as_ref().is_some_and(|it| it.1 == "%"));
-        let held: Vec<&str> = whole.flat_map(|line| &line.privileges).map(String::as_str).collect();
+        let held = privileges.on(database, None).names();
         let missing = |wanted: &[&str]| {
-            let missing =
-                wanted.iter().filter(|it| !held.contains(it) && !held.contains(&"ALL PRIVILEGES"));
+            let missing = wanted.iter().filter(|it| !held.contains(it));
             missing.copied().collect::<Vec<_>>().join(", ")
         };
         let grant = |names: &str| {

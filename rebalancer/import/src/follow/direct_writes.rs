@@ -9,6 +9,7 @@ use crate::{
     error::{ImportError, Result},
     job::{Job, LISTED_MAX, Name, Position, Request},
     link::Link,
+    objects,
     server::Server,
     tables::copy_order,
     tracker::Tracker,
@@ -134,6 +135,7 @@ impl Link {
             Ok(_) | Err(Error::Purged(_)) => {
                 job.note(format!("The old server's binlog from {from} is gone, so a client may have written to any table."));
                 job.switch.written_directly.insert(None);
+                objects::invalidate_programs(&mut self.origin, job).await?;
             }
             Err(error) => return Err(address.failed(error)),
         }

@@ -157,7 +157,8 @@ impl Session {
                 "recreate the procedure with a different sql_mode",
             )
         })?;
-        let clauses = Clauses::of(create.as_bytes(), mode).in_catalog(&self.exec.catalog());
+        let clauses =
+            Clauses::of(create.as_bytes(), mode).as_shown_in(&name.database, &self.exec.catalog());
         let mut create = create.into_bytes();
         if create.windows(7).any(|words| words.eq_ignore_ascii_case(b"TYPE OF")) {
             create = with_declared_types(&create, mode, &name.database, &self.exec.catalog());

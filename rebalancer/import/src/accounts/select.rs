@@ -1,0 +1,375 @@
+//! Decides which accounts the cluster gets for those of the source. No I/O.
+//!
+//! An account keeps its name, host and roles. A definer that the cluster cannot have with exactly
+//! its privileges gets a substitute: a locked account that no client can match.
+
+use super::{
+    grants::{Grants, SourceName, concerns, database_scope},
+    source::SourceAccounts,
+    store::ImportedAccounts,
+};
+use crate::job::{Job, LISTED_MAX, shortened};
+use shardline_model::{
+    account::AccountName,
+    catalog::{Catalog, User},
+    import::{ADMINISTRATOR, substitute_key},
+    privileges::{AccountPrivileges, GRANTS_MAX, Grant, Privileges, Scope},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The accounts that servers and their packages create for themselves.
+const SYSTEM: [&str; 6] =
+    ["mariadb.sys", "mysql", "mysql.sys", "mysql.session", "mysql.infoschema", "debian-sys-maint"];
+/// What the substitute of an administrator may do outside the imported databases.
+const DATA_PRIVILEGES: Privileges = Privileges::SELECT
+    .union(Privileges::INSERT)
+    .union(Privileges::UPDATE)
+    .union(Privileges::DELETE)
+    .union(Privileges::EXECUTE);
+/// A `mysql_native_password` verifier of no known password.
+const NO_PASSWORD_MATCHES: [u8; 20] = [0; 20];
+
+/// What the cluster is to have.
+#[derive(Default)]
+pub(super) struct Selection {
+    pub(super) users: BTreeMap<String, User>,
+    /// The kind and the name of what it lacks, and why.
+    left_out: Vec<(&'static str, String, String)>,
+    notes: Vec<String>,
+}
+
+struct Selector<'a> {
+    source: &'a SourceAccounts,
+    imported: &'a ImportedAccounts,
+    catalog: &'a Catalog,
+    job: &'a Job,
+    /// The roles that are imported as roles.
+    roles: BTreeSet<&'a SourceName>,
+    selection: Selection,
+}
+
+impl Selection {
+    pub(super) fn new(
+        source: &SourceAccounts,
+        definers: &BTreeSet<SourceName>,
+        imported: &ImportedAccounts,
+        catalog: &Catalog,
+        job: &Job,
+    ) -> Self {
+        let (roles, selection) = Default::default();
+        let mut selector = Selector { source, imported, catalog, job, roles, selection };
+        let (roles, accounts): (Vec<_>, Vec<_>) =
+            source.logins.keys().partition(|it| source.is_role(it));
+        selector.add_roles(&roles);
+        for namesakes in accounts.chunk_by(|one, other| one.user == other.user) {
+            selector.add_accounts(namesakes);
+        }
+        definers.iter().for_each(|definer| selector.add_substitute(definer));
+        selector.selection
+    }
+
+    /// Puts what differs from the source into the import's status.
+    pub(super) fn report(&self, job: &mut Job) {
+        job.left_out.retain(|it| !it.is_of_account());
+        for (kind, name, reason) in &self.left_out {
+            job.leave_out(kind, shortened(name.clone()), reason.clone());
+        }
+        // Later notes need room too.
+        self.notes.iter().take(LISTED_MAX / 2).for_each(|note| job.note(note.clone()));
+    }
+}
+
+impl SourceAccounts {
+    fn is_role(&self, name: &SourceName) -> bool {
+        name.host.is_empty()
+            || matches!(self.logins.get(name), Some(Ok(it)) if it.admission.is_role)
+    }
+
+    /// The grants of these roles, and of those that they inherit.
+    fn inherited<'a>(&'a self, roles: impl IntoIterator<Item = &'a SourceName>) -> Vec<&'a Grants> {
+        let (mut next, mut seen) = (Vec::from_iter(roles), BTreeMap::new());
+        while let Some(role) = next.pop() {
+            if let Some(grants) = self.grants.get(role)
+                && seen.insert(role, grants).is_none()
+            {
+                next.extend(grants.roles.keys().filter(|it| !grants.mandatory_roles.contains(it)));
+            }
+        }
+        seen.into_values().collect()
+    }
+
+    /// The grants of an account while these roles are active.
+    fn active<'a>(
+        &'a self,
+        name: &SourceName,
+        roles: impl IntoIterator<Item = &'a SourceName>,
+    ) -> Vec<&'a Grants> {
+        let mut all = self.inherited(roles.into_iter().chain(self.public.roles.keys()));
+        all.extend(self.grants.get(name).into_iter().chain([&self.public]));
+        all
+    }
+
+    fn roles_of(&self, name: &SourceName) -> impl Iterator<Item = &SourceName> {
+        self.grants.get(name).into_iter().flat_map(|grants| grants.roles.keys())
+    }
+}
+
+fn is_administrative(held: &AccountPrivileges) -> bool {
+    held.everywhere().contains(Privileges::SUPER)
+}
+
+fn locked(name: String) -> User {
+    let mut user = User { name, native_verifier: NO_PASSWORD_MATCHES.to_vec(), ..User::default() };
+    user.admission.is_locked = true;
+    user
+}
+
+fn has_same_password(one: &User, other: &User) -> bool {
+    (!one.native_verifier.is_empty() && one.native_verifier == other.native_verifier)
+        || (!one.sha2_verifier.is_empty() && one.sha2_verifier == other.sha2_verifier)
+        || (one.ed25519_key.is_some() && one.ed25519_key == other.ed25519_key)
+}
+
+impl<'a> Selector<'a> {
+    fn databases(&self) -> &'a [String] {
+        &self.job.settings.databases
+    }
+
+    /// The union of privileges.
+    fn sum(&self, all: &[&Grants]) -> AccountPrivileges {
+        let (mut sum, databases) = (AccountPrivileges::default(), self.databases());
+        let all = Vec::from_iter(all.iter().map(|grants| grants.privileges(databases)));
+        all.iter().flat_map(AccountPrivileges::grants).for_each(|grant| sum.grant(&grant));
+        // Only one of an account's database patterns applies.
+        for database in databases {
+            let privileges = Privileges::from_iter(all.iter().map(|it| it.on(database, None)));
+            if sum.on(database, None) != privileges {
+                let privileges = privileges - sum.everywhere();
+                sum.grant(&Grant { privileges, scope: database_scope(database) });
+            }
+        }
+        sum
+    }
+
+    /// The privileges that concern the imported databases, but not an administrator's global ones.
+    fn relevant(&self, held: &AccountPrivileges) -> AccountPrivileges {
+        let mut relevant = AccountPrivileges::default();
+        for grant in held.grants().iter().filter(|it| concerns(&it.scope, self.databases())) {
+            if grant.scope != Scope::Everywhere || !is_administrative(held) {
+                relevant.grant(grant);
+            }
+        }
+        relevant
+    }
+
+    fn is_needed(&self, name: &SourceName) -> bool {
+        let all = self.source.active(name, self.source.roles_of(name));
+        let held = self.sum(&all);
+        self.imported.contains_key(&name.key())
+            || is_administrative(&held)
+            || self.relevant(&held) != AccountPrivileges::default()
+            || all.iter().any(|grants| !grants.unsupported(self.databases()).is_empty())
+    }
+
+    /// The cluster's account of this key, unless it follows the source.
+    fn foreign(&self, key: &str) -> Option<&'a User> {
+        self.catalog.users.get(key).filter(|_| !self.imported.contains_key(key)).map(AsRef::as_ref)
+    }
+
+    /// The cluster's accounts of a user name.
+    fn namesakes(&self, user: &str) -> Vec<&'a User> {
+        let names = self.catalog.users.values().map(|it| (AccountName::of(&it.name), &**it));
+        names
+            .filter(|(name, _)| name.user == user && !name.is_substitute())
+            .map(|it| it.1)
+            .collect()
+    }
+
+    fn leave_out(&mut self, name: &SourceName, reason: &str) {
+        self.selection.left_out.push(("account", name.to_string(), reason.to_owned()));
+    }
+
+    fn add_roles(&mut self, roles: &[&'a SourceName]) {
+        for &role in roles {
+            if !self.is_needed(role) {
+                continue;
+            }
+            let account = SourceName::new(&role.user, "%");
+            let is_taken = role.host.is_empty() && self.source.logins.contains_key(&account);
+            if is_taken || self.foreign(&role.key()).is_some() {
+                self.leave_out(role, "the role's name is taken; an account that has it by default gets its privileges");
+            } else {
+                self.roles.insert(role);
+            }
+        }
+        for role in self.roles.clone() {
+            let mut user = User { name: role.key(), ..User::default() };
+            user.admission.is_role = true;
+            self.add(role, user);
+        }
+    }
+
+    fn login(&self, name: &SourceName) -> Result<&'a User, &'a str> {
+        let own = self.sum(&self.source.active(name, []));
+        if is_administrative(&own) && !self.imported.contains_key(&name.key()) {
+            return Err("it is an administrator of the old server");
+        }
+        self.source.logins[name].as_ref().map_err(String::as_str)
+    }
+
+    /// Adds all accounts of one user name or none, since the most specific host decides a login.
+    fn add_accounts(&mut self, names: &[&SourceName]) {
+        let user = &names[0].user;
+        let is_excluded = SYSTEM.contains(&&**user) || *user == self.job.settings.source.user;
+        if is_excluded || !names.iter().any(|name| self.is_needed(name)) {
+            return;
+        }
+        let logins = Vec::from_iter(names.iter().map(|name| (*name, self.login(name))));
+        let usable = Vec::from_iter(logins.iter().filter_map(|(_, login)| login.ok()));
+        // Another import, or an operator, may have created the same account.
+        let is_same = |it: &&User| {
+            self.imported.contains_key(&it.name)
+                || usable.iter().any(|own| has_same_password(own, it))
+        };
+        let namesakes = self.namesakes(user);
+        let is_imported = namesakes.iter().any(is_same)
+            || names.iter().any(|name| self.imported.contains_key(&name.key()))
+            || (namesakes.is_empty() && !usable.is_empty());
+        for namesake in namesakes.iter().filter(|it| !self.imported.contains_key(&it.name)) {
+            let name = AccountName::of(&namesake.name);
+            let note = format!(
+                "The cluster already has the account {name}, which keeps its login and privileges."
+            );
+            self.selection.notes.push(note);
+        }
+        for (name, login) in logins {
+            let foreign = self.foreign(&name.key());
+            match login {
+                Ok(login)
+                    if is_imported && foreign.is_none_or(|it| has_same_password(login, it)) =>
+                {
+                    self.note_host(name);
+                    self.add(name, login.clone());
+                }
+                Ok(_) => self.leave_out(name, "the cluster has another account of this name"),
+                Err(_) if !is_imported && !namesakes.is_empty() => {}
+                Err(reason) => {
+                    self.leave_out(name, reason);
+                    if is_imported && foreign.is_none() {
+                        self.add(name, locked(name.key()));
+                    }
+                }
+            }
+        }
+    }
+
+    fn note_host(&mut self, name: &SourceName) {
+        let problem = match &*name.host {
+            _ if name.as_account().needs_name_lookup() => {
+                "cannot log in, since proxies look up no host names"
+            }
+            "localhost" | "127.0.0.1" | "::1" => "can log in only on a proxy's own machine",
+            _ => return,
+        };
+        self.selection.notes.push(format!("The account {name} {problem}."));
+    }
+
+    /// Adds an account or a role with its privileges.
+    fn add(&mut self, name: &SourceName, mut user: User) {
+        let (grants, is_role) = (&self.source.grants[name], user.admission.is_role);
+        let (mut roles, mut merged, mut lacking) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (role, membership) in &grants.roles {
+            if is_role && grants.mandatory_roles.contains(role) {
+                continue;
+            }
+            if self.roles.contains(role) {
+                roles.insert(role.key(), *membership);
+            } else if is_role || membership.is_default {
+                merged.push(role);
+            } else if self.is_needed(role) {
+                lacking.push((role.to_string(), "the role is left out"));
+            }
+        }
+        let all = self.source.active(name, merged);
+        let held = self.sum(&all);
+        if is_administrative(&held) {
+            lacking.push(("ALL ON *.*".to_owned(), "it makes an administrator of the old server"));
+        } else {
+            let unsupported = all.iter().flat_map(|it| it.unsupported(self.databases()));
+            lacking
+                .extend(unsupported.map(|it| (it.to_owned(), "the cluster has no such privilege")));
+        }
+        for (what, reason) in lacking {
+            let grant = format!("GRANT {what} TO {name}");
+            self.selection.left_out.push(("grant", grant, reason.to_owned()));
+        }
+        user.rights = self.relevant(&held);
+        user.rights.roles = roles;
+        self.insert(name, user);
+    }
+
+    fn insert(&mut self, name: &SourceName, mut user: User) {
+        if user.rights.grants().len() + user.rights.roles.len() > GRANTS_MAX {
+            self.leave_out(name, &format!("it has more than {GRANTS_MAX} grants, and gets none"));
+            user.rights = AccountPrivileges::default();
+        }
+        self.selection.users.insert(user.name.clone(), user);
+    }
+
+    /// The privileges that the source gives a definer's objects.
+    fn of_definer(&self, name: &SourceName) -> Option<AccountPrivileges> {
+        let roles = self.source.grants.get(name)?.roles.iter().filter(|(_, membership)| {
+            name.host.is_empty() || (self.source.definers_have_roles && membership.is_default)
+        });
+        Some(self.sum(&self.source.active(name, roles.map(|(role, _)| role))))
+    }
+
+    fn add_substitute(&mut self, name: &SourceName) {
+        let (key, namesakes) =
+            (substitute_key(self.job.id, name.as_account()), self.namesakes(&name.user));
+        let (held, is_unreadable) = (self.of_definer(name), self.source.unreadable.contains(name));
+        let own = self.selection.users.get(&name.key()).filter(|it| !it.admission.is_role);
+        let is_unneeded = match (&held, own) {
+            (Some(held), Some(own)) => {
+                !is_administrative(held) && self.relevant(held).grants() == own.rights.grants()
+            }
+            _ if name.user == ADMINISTRATOR && !namesakes.is_empty() => {
+                is_unreadable || held.as_ref().is_some_and(is_administrative)
+            }
+            // An object whose definer is gone fails on the source too.
+            (None, _) if !is_unreadable => namesakes.is_empty(),
+            _ => !self.job.settings.with_accounts && self.catalog.users.contains_key(&name.key()),
+        };
+        if is_unneeded && !self.imported.contains_key(&key) {
+            return;
+        }
+        let mut user = locked(key);
+        let mut origin = "its privileges";
+        user.rights = held.unwrap_or_default();
+        if is_unreadable && let Some(namesake) = self.catalog.users.get(&name.user) {
+            (user.rights, origin) =
+                (namesake.rights.clone(), "the privileges of its namesake in the cluster");
+        } else if is_unreadable {
+            origin = "all privileges on the imported databases, since its own are unreadable";
+            self.grant_databases(&mut user.rights, |_| Privileges::ALL);
+        } else if is_administrative(&user.rights) {
+            let held = user.rights.clone();
+            let privileges = Privileges::ALL - DATA_PRIVILEGES;
+            user.rights.revoke(&Grant { privileges, scope: Scope::Everywhere });
+            self.grant_databases(&mut user.rights, |database| held.on(database, None));
+        }
+        let (definer, substitute) = (&name.user, AccountName::of(&user.name));
+        let note = format!(
+            "The objects of {definer} belong to the locked account {substitute}, which has {origin}."
+        );
+        self.selection.notes.push(note);
+        self.insert(name, user);
+    }
+
+    fn grant_databases(&self, held: &mut AccountPrivileges, on: impl Fn(&str) -> Privileges) {
+        for database in self.databases() {
+            let scope = database_scope(database);
+            held.grant(&Grant { privileges: on(database) & Privileges::all_on(&scope), scope });
+        }
+    }
+}
