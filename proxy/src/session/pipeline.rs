@@ -1,6 +1,7 @@
 //! The way of a statement: plan it, wait for holds and locks, rewrite it, dispatch it, retry it.
 
 mod annotate;
+mod compensated_rows;
 pub(crate) mod compute_plan;
 pub(super) mod cutover_wait;
 mod dispatch;

@@ -25,7 +25,10 @@ use shardline_txn::{
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, RandomState},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 use tokio::{sync::Semaphore, task::JoinSet};
@@ -46,6 +49,8 @@ pub struct Recovery {
     places: Arc<Semaphore>,
     /// In-doubt transactions that scans found and that are not resolved yet.
     seen: Mutex<BTreeMap<Xid, DiscoveredTxn>>,
+    /// Whether [`Self::compensating_shards`] was not empty at the last scan.
+    is_compensating: AtomicBool,
 }
 
 /// A transaction that a scan has found.
@@ -61,6 +66,8 @@ pub(crate) struct DiscoveredTxn {
     pub on: BTreeSet<ShardId>,
     /// Whether a resolver is working on the transaction.
     pub(crate) resolving: bool,
+    /// Whether a resolver has learned that it is aborted.
+    is_aborted: bool,
 }
 
 impl Recovery {
@@ -71,8 +78,16 @@ impl Recovery {
         branch_resolver: Arc<BranchResolver>,
     ) -> Arc<Self> {
         let places = Arc::new(Semaphore::new(RESOLVERS_MAX));
-        let seen = Mutex::default();
-        Arc::new(Recovery { control, pools, ledgers, branch_resolver, places, seen })
+        let (seen, is_compensating) = Default::default();
+        Arc::new(Recovery {
+            control,
+            pools,
+            ledgers,
+            branch_resolver,
+            places,
+            seen,
+            is_compensating,
+        })
     }
 
     /// Scans all shards, until shutdown.
@@ -126,6 +141,7 @@ impl Recovery {
                 Err(error) if error.number().is_some_and(|number| NO_TABLES.contains(&number)) => {}
                 Err(error) => tracing::debug!(%shard, %error, "cannot scan for in-doubt branches"),
             }
+            self.is_compensating.store(!self.compensating_shards().is_empty(), Ordering::Relaxed);
         }
     }
 
@@ -149,6 +165,7 @@ impl Recovery {
                 since: Instant::now(),
                 on: BTreeSet::new(),
                 resolving: false,
+                is_aborted: false,
             };
             seen.entry(fresh.in_doubt.xid).or_insert(fresh).on.insert(shard);
         }
@@ -240,6 +257,7 @@ impl Recovery {
                 Event::Killed
             }
             Command::ResolveBranch(shard) => {
+                self.seen.lock().entry(*xid).and_modify(|it| it.is_aborted = true);
                 let settled = match fault::point("resolve.before_settle", shard).await {
                     Ok(()) => self.branch_resolver.settle(names, shard).await,
                     Err(_) => BranchResolution::Failed,
@@ -316,6 +334,20 @@ impl Recovery {
     /// Lists the in-doubt transactions that scans found and that are not resolved yet.
     pub(crate) fn in_doubt(&self) -> Vec<DiscoveredTxn> {
         self.seen.lock().values().cloned().collect()
+    }
+
+    /// The shards on which scans have found an aborted branch that is not stuck.
+    pub fn compensating_shards(&self) -> BTreeSet<ShardId> {
+        let (seen, stuck) = (self.seen.lock(), &self.branch_resolver.stuck);
+        let aborted = seen.iter().filter(|(_, it)| it.is_aborted);
+        let shards =
+            aborted.flat_map(|(xid, it)| it.on.iter().filter(|on| !stuck.is_fresh(*xid, **on)));
+        shards.copied().collect()
+    }
+
+    /// Whether there were such shards at the last scan. It takes no lock.
+    pub fn is_compensating(&self) -> bool {
+        self.is_compensating.load(Ordering::Relaxed)
     }
 
     fn report(&self) {

@@ -85,6 +85,41 @@ async fn a_large_transaction_is_compensated_although_its_proxy_is_killed() -> Re
     Ok(())
 }
 
+mod slow {
+    use super::*;
+    use shardline_tests::{
+        UpCluster,
+        released::{ALLOW_DECISIONS, BLOCK_DECISIONS},
+        timing::HANG,
+    };
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn clients_that_retry_do_not_starve_a_compensation() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut anchor) =
+            (cluster.connect().await?, cluster.connect_shard("s1").await?);
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.first (id INT PRIMARY KEY) SINGLE ON s1",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, n INT DEFAULT 0) SINGLE ON s2",
+        ];
+        sql::run(&mut client, &setup).await?;
+        insert(&mut client, 0..30_000).await?;
+        sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+        let writes = ["BEGIN", "INSERT INTO d.first VALUES (1)", "UPDATE d.t SET n = 100"];
+        sql::run(&mut client, &writes).await?;
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
+        sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+
+        let writes = ["BEGIN", "UPDATE d.t SET n = n + 1", "COMMIT"];
+        let write = async || sql::run(&mut cluster.connect().await?, &writes).await;
+        let retry = || wait::until("a retry commits", HANG, write);
+        tokio::try_join!(retry(), retry(), retry())?;
+        ensure!(sql::rows(&mut client, "SELECT DISTINCT n FROM d.t").await? == [["3"]]);
+        Ok(())
+    }
+}
+
 /// Rows larger than `max_allowed_packet`, many versions of one row, and a logged partial rollback.
 async fn large_rows_are_compensated(mut bench: Bench, updates: usize) -> Result<()> {
     let setup = [

@@ -146,12 +146,13 @@ pub(super) fn scan_extent(
                 EventKind::TableMap
                 | EventKind::Rows(_)
                 | EventKind::AnnotateRows
+                | EventKind::QueryContext
                 | EventKind::RowsQuery,
             ) => is_whole = false,
             Some(EventKind::AnonymousGtid) => extent.has_anonymous = true,
             Some(EventKind::Query) => {
                 let body = decoder.decode(event).map(|event| event.body);
-                is_whole = !matches!(body, Ok(EventBody::Query(it)) if it.is("BEGIN") || it.starts_with("SAVEPOINT"));
+                is_whole = !matches!(body, Ok(EventBody::Query(it)) if it.is("BEGIN") || it.starts_with("SAVEPOINT") || it.starts_with("ROLLBACK TO"));
             }
             _ => is_whole = true,
         }

@@ -171,6 +171,7 @@ impl Session {
         if template.rewrite().is_some()
             || self.may_meet_moves(&template)
             || is_governed
+            || super::compensated_rows::may_exist(&self.exec)
             || super::unique_checks::are_off(&self.exec)
         {
             return None;

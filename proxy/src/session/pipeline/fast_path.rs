@@ -60,6 +60,7 @@ impl Session {
             && !traits.assigns_variables
             && !traits.locks_names
             && note.is_none_or(|_| !super::unique_checks::are_off(&self.exec))
+            && note.is_none_or(|_| !super::compensated_rows::may_exist(&self.exec))
             && !self.exec.governed.inspects_response()
             && self.has_server_insert_id(single);
         let access = Access::of(traits);

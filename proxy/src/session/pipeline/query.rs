@@ -1,7 +1,7 @@
 //! Plans each statement on one catalog snapshot, and runs it.
 
 use super::{
-    import, index_lookup, large_statement,
+    compensated_rows, import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
     policy, rejection, replicas, unlocked_reads,
 };
@@ -200,6 +200,9 @@ impl Session {
         {
             drop((noted, catalog));
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
+        }
+        if compensated_rows::may_exist(&self.exec) {
+            Box::pin(compensated_rows::wait(&mut self.exec, &noted, &catalog)).await?;
         }
         if let Some(note) = noted.note.as_ref().filter(|it| it.unlocked.is_some()) {
             Box::pin(unlocked_reads::register(&mut self.exec, note)).await?;
