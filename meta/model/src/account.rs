@@ -89,7 +89,8 @@ impl<'a> AccountName<'a> {
             return is_inside.then_some((2, mask.count_ones() as usize));
         }
         let literal = self.host.chars().filter(|c| !['%', '_'].contains(c)).count();
-        pattern::matches(self.host, client).then_some((1, literal))
+        let has_fixed_length = usize::from(!self.host.contains('%'));
+        pattern::matches(self.host, client).then_some((1, 2 * literal + has_fixed_length))
     }
 }
 
@@ -141,8 +142,17 @@ mod tests {
 
     #[test]
     fn the_most_specific_host_wins() {
-        let hosts =
-            ["%", "10.%", "10.1.%", "10.1.2.0/24", "10.1.2.3", "localhost", "10.9.0.0/255.255.0.0"];
+        let hosts = [
+            "%",
+            "10.%",
+            "10.1.%",
+            "10.7.7.%",
+            "10.7.7._",
+            "10.1.2.0/24",
+            "10.1.2.3",
+            "localhost",
+            "10.9.0.0/255.255.0.0",
+        ];
         let mut catalog = Catalog::default();
         for host in hosts {
             let name = AccountName { user: "app", host }.key();
@@ -153,6 +163,7 @@ mod tests {
             ("10.1.2.4", "10.1.2.0/24"),
             ("10.1.3.4", "10.1.%"),
             ("10.2.3.4", "10.%"),
+            ("10.7.7.7", "10.7.7._"),
             ("10.9.3.4", "10.9.0.0/255.255.0.0"),
             ("127.0.0.1", "localhost"),
             ("localhost", "localhost"),

@@ -5,6 +5,7 @@
 
 pub(crate) mod grants;
 mod merge;
+mod patterns;
 mod select;
 mod source;
 mod store;

@@ -189,6 +189,9 @@ async fn advance(tracker: &mut Tracker) -> Result<()> {
     }
     if link.target.side == Side::Source {
         drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
+    } else {
+        // Statements pass through even if the follower fails at once.
+        link.import_accounts(tracker).await?;
     }
     follow(link, tracker).await
 }

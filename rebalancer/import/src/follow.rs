@@ -120,6 +120,7 @@ impl Link {
         }
         let has_read = reached.is_some();
         self.commit(batch, reached, tracker).await?;
+        self.import_accounts_if_due(tracker).await?;
         tracker.save_if_due().await.map(|()| has_read)
     }
 

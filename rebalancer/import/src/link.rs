@@ -122,9 +122,22 @@ impl Link {
     /// Updates the cluster's substitutes for definers, and its accounts if the operator asked for them.
     pub(crate) async fn import_accounts(&mut self, tracker: &mut Tracker) -> Result<()> {
         self.follower.has_current_accounts = true;
-        self.accounts_at = Instant::now();
         let done = Box::pin(accounts::sync(&mut self.origin, &mut self.definers, tracker)).await;
+        self.accounts_at = Instant::now();
         done.map_err(|error| error.during("import the accounts"))
+    }
+
+    /// Imports the accounts during long work, in which the follower may not see their changes soon.
+    pub(crate) async fn import_accounts_if_due(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let may_differ =
+            !self.follower.has_current_accounts || tracker.job.lag_s > ACCOUNTS_INTERVAL.as_secs();
+        if self.target.side == Side::Cluster
+            && may_differ
+            && self.accounts_at.elapsed() >= ACCOUNTS_INTERVAL
+        {
+            self.import_accounts(tracker).await?;
+        }
+        Ok(())
     }
 
     /// Notes the binlog's position, and then creates the schema without its triggers.
@@ -165,6 +178,8 @@ impl Link {
             self.target.tables(&databases).await?.into_iter().map(|it| it.name).collect();
         let order = copy_order(&tracker.importer.fresh_catalog().await?, &databases, &names);
         let writers = writer::writers(&self.sides.cluster).await?;
+        // A copy that keeps failing never reaches its interval.
+        self.import_accounts(tracker).await?;
         let first = order.iter().position(|name| tracker.job.copy.table.as_ref() == Some(name));
         for (done, name) in order.iter().enumerate().skip(first.unwrap_or(0)) {
             let progress = &mut tracker.job.copy;

@@ -1,5 +1,6 @@
 //! Parses a server's `SHOW GRANTS`. No I/O.
 
+use super::patterns::{database_scope, resolve};
 use crate::dialect;
 use shardline_model::{
     account::AccountName,
@@ -66,11 +67,6 @@ pub(crate) struct Grants {
     unsupported: Vec<(String, String)>,
 }
 
-/// The level of exactly one database.
-pub(super) fn database_scope(name: &str) -> Scope {
-    Scope::Database(name.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%"))
-}
-
 /// Whether a level includes anything of these databases.
 pub(super) fn concerns(scope: &Scope, databases: &[String]) -> bool {
     match scope {
@@ -123,6 +119,13 @@ impl Grants {
                 (Ok(parsed), true) => self.revoked.extend(parsed.grants()),
                 (Err(_), false) => {
                     let database = tokens.identifier(to - 3).map_or("%".to_owned(), String::from);
+                    // It still hides less specific patterns.
+                    if tokens.kind(to - 1) == Some(TokenKind::Star)
+                        && tokens.identifier(to - 3).is_some()
+                    {
+                        let scope = Scope::Database(database.clone());
+                        self.granted.push(Grant { privileges: Privileges::NONE, scope });
+                    }
                     self.unsupported.push((text, database));
                 }
                 (Err(_), true) => {}
@@ -130,6 +133,23 @@ impl Grants {
             cursor.index += 1;
         }
         Some(())
+    }
+
+    /// Combines grants as a server does with inherited ones, so that their patterns hide each other.
+    pub(super) fn combined(all: &[&Self], databases: &[String]) -> AccountPrivileges {
+        let granted = all.iter().flat_map(|own| match own.revoked.is_empty() {
+            true => own.granted.clone(),
+            false => own.privileges(databases).grants(),
+        });
+        Self { granted: granted.collect(), ..Self::default() }.privileges(databases)
+    }
+
+    /// Whether a pattern is replaced by those of `databases` that it matches.
+    pub(super) fn has_narrowed_pattern(&self, databases: &[String]) -> bool {
+        let kept = self.privileges(databases).grants();
+        let mut patterns = self.granted.iter().filter(|it| matches!(it.scope, Scope::Database(_)));
+        patterns
+            .any(|own| !own.privileges.is_empty() && kept.iter().all(|it| it.scope != own.scope))
     }
 
     /// Makes each database's name match only itself, as with MySQL's `partial_revokes`.
@@ -145,7 +165,15 @@ impl Grants {
     /// granted on those of `databases` that it applies to.
     pub(crate) fn privileges(&self, databases: &[String]) -> AccountPrivileges {
         let mut held = AccountPrivileges::default();
-        self.granted.iter().for_each(|grant| held.grant(grant));
+        let mut patterns = BTreeMap::<&str, Privileges>::new();
+        for grant in &self.granted {
+            if let Scope::Database(name) = &grant.scope {
+                *patterns.entry(name).or_default() |= grant.privileges;
+            } else {
+                held.grant(grant);
+            }
+        }
+        resolve(&patterns, databases).iter().for_each(|grant| held.grant(grant));
         let restricted = held.everywhere() & self.revoked.iter().map(|it| it.privileges).collect();
         held.revoke(&Grant { privileges: restricted, scope: Scope::Everywhere });
         for database in databases {

@@ -4,7 +4,8 @@
 //! its privileges gets a substitute: a locked account that no client can match.
 
 use super::{
-    grants::{Grants, SourceName, concerns, database_scope},
+    grants::{Grants, SourceName, concerns},
+    patterns::{database_scope, may_overlap, precedes},
     source::SourceAccounts,
     store::ImportedAccounts,
 };
@@ -264,11 +265,22 @@ impl<'a> Selector<'a> {
     }
 
     fn note_host(&mut self, name: &SourceName) {
+        let may_hide = |other: &SourceName| {
+            other.host != name.host
+                && may_overlap(&name.host, &other.host)
+                && !precedes(&name.host, &other.host)
+                && (other.user.is_empty()
+                    || (other.user == name.user && !precedes(&other.host, &name.host)))
+        };
+        let mut others = self.source.logins.keys().chain(&self.source.anonymous);
         let problem = match &*name.host {
             _ if name.as_account().needs_name_lookup() => {
                 "cannot log in, since proxies look up no host names"
             }
             "localhost" | "127.0.0.1" | "::1" => "can log in only on a proxy's own machine",
+            _ if others.any(may_hide) => {
+                "may admit clients that the source takes for a namesake or an anonymous user"
+            }
             _ => return,
         };
         self.selection.notes.push(format!("The account {name} {problem}."));
@@ -278,11 +290,23 @@ impl<'a> Selector<'a> {
     fn add(&mut self, name: &SourceName, mut user: User) {
         let (grants, is_role) = (&self.source.grants[name], user.admission.is_role);
         let (mut roles, mut merged, mut lacking) = (BTreeMap::new(), Vec::new(), Vec::new());
+        // The cluster adds up the privileges of roles, where a server lets their patterns compete.
+        let inherited = self.source.inherited([name]);
+        let (sum, combined) =
+            (self.sum(&inherited), Grants::combined(&inherited, self.databases()));
+        let patterns_compete = (is_role || self.source.is_mysql)
+            && self.databases().iter().any(|it| sum.on(it, None) != combined.on(it, None));
+        if patterns_compete || grants.has_narrowed_pattern(self.databases()) {
+            let note = format!(
+                "The database patterns of {name} overlap, and apply only to the imported databases. Check its grants."
+            );
+            self.selection.notes.push(note);
+        }
         for (role, membership) in &grants.roles {
             if is_role && grants.mandatory_roles.contains(role) {
                 continue;
             }
-            if self.roles.contains(role) {
+            if self.roles.contains(role) && !patterns_compete {
                 roles.insert(role.key(), *membership);
             } else if is_role || membership.is_default {
                 merged.push(role);
@@ -291,7 +315,11 @@ impl<'a> Selector<'a> {
             }
         }
         let all = self.source.active(name, merged);
-        let held = self.sum(&all);
+        let held = if patterns_compete {
+            Grants::combined(&all, self.databases())
+        } else {
+            self.sum(&all)
+        };
         if is_administrative(&held) {
             lacking.push(("ALL ON *.*".to_owned(), "it makes an administrator of the old server"));
         } else {
@@ -319,7 +347,7 @@ impl<'a> Selector<'a> {
     /// The privileges that the source gives a definer's objects.
     fn of_definer(&self, name: &SourceName) -> Option<AccountPrivileges> {
         let roles = self.source.grants.get(name)?.roles.iter().filter(|(_, membership)| {
-            name.host.is_empty() || (self.source.definers_have_roles && membership.is_default)
+            name.host.is_empty() || (self.source.is_mysql && membership.is_default)
         });
         Some(self.sum(&self.source.active(name, roles.map(|(role, _)| role))))
     }

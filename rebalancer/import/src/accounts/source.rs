@@ -23,8 +23,10 @@ pub(super) struct SourceAccounts {
     pub(super) unreadable: BTreeSet<SourceName>,
     /// What MariaDB grants to every account.
     pub(super) public: Grants,
-    /// Whether a definer has the privileges of its default roles, as on MySQL.
-    pub(super) definers_have_roles: bool,
+    /// The accounts without a user name, for clients on other machines.
+    pub(super) anonymous: Vec<SourceName>,
+    /// On MySQL, a definer has the privileges of its default roles.
+    pub(super) is_mysql: bool,
 }
 
 /// Reads the `definers`, and if `with_logins`, all other accounts.
@@ -34,9 +36,12 @@ pub(super) async fn read(
     definers: &BTreeSet<SourceName>,
 ) -> Result<SourceAccounts> {
     let is_mysql = server.family() == Family::Mysql && !server.is_shardline();
-    let mut all = SourceAccounts { definers_have_roles: is_mysql, ..SourceAccounts::default() };
+    let mut all = SourceAccounts { is_mysql, ..SourceAccounts::default() };
     if with_logins {
         all.logins = read_logins(server).await?;
+        let sql = "SELECT host FROM mysql.user WHERE user = '' AND host <> 'localhost'";
+        all.anonymous
+            .extend(server.texts(sql).await?.iter().map(|[host]| SourceName::new("", host)));
     }
     let settings = if is_mysql { MysqlSettings::read(server).await? } else { Default::default() };
     let public = SourceName::new("PUBLIC", "");
@@ -153,7 +158,10 @@ async fn read_logins(server: &mut Server) -> Result<BTreeMap<SourceName, Result<
             logins.insert(name, Ok(account));
             continue;
         }
-        if user.is_empty() || host.is_empty() {
+        // MariaDB accepts a network with a prefix length, but lets no client match it.
+        let has_prefix = host.split_once('/').is_some_and(|(_, mask)| !mask.contains('.'));
+        let is_inert = has_prefix && server.family() == Family::Mariadb && !server.is_shardline();
+        if user.is_empty() || host.is_empty() || is_inert {
             continue;
         }
         let create = match server.texts::<1>(&format!("SHOW CREATE USER {}", name.in_sql())).await {
