@@ -32,6 +32,8 @@ pub struct ProxyConfig {
     pub backend_roots: Option<Roots>,
     /// The version string in the handshake; drivers branch on it.
     pub server_version: String,
+    /// Whether that is only a guess, which the version of the shards' servers replaces.
+    pub adopts_server_version: bool,
     /// Whether all shards are known to run MariaDB, which sends extended column metadata.
     pub extended_metadata: bool,
     /// Limits on memory, connections and waits.
@@ -209,6 +211,7 @@ impl ProxyConfig {
             client_authority: None,
             backend,
             backend_roots: None,
+            adopts_server_version: false,
             server_version: format!("10.11.0-MariaDB-shardline-{}", env!("CARGO_PKG_VERSION")),
             extended_metadata: false,
             limits: Limits::default(),

@@ -136,7 +136,7 @@ impl Executor {
         let config = &shared.settings().config;
         Self {
             state: SessionState::new(Names::utf8mb4(), None),
-            mode: SqlMode::of_server(&shared.startup.server_version),
+            mode: SqlMode::of_server(&shared.settings().config.server_version),
             settings: Settings::new(config),
             values: SessionValues {
                 connection_id: registration.id.into(),

@@ -8,6 +8,7 @@ pub mod handle;
 mod history;
 mod index_cleanup;
 pub mod plans;
+mod server_version;
 mod settings;
 
 use crate::{
@@ -177,6 +178,7 @@ impl ProxyConfig {
             peer,
             schema_changes: SchemaChanges::new(),
         });
+        server_version::adopt(&shared).await;
         Ok(Proxy { shared, tcp, unix, address, workers })
     }
 }
@@ -280,7 +282,8 @@ impl Proxy {
 /// Starts the proxy's background tasks. Each is restarted if it panics.
 fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
     type Start = fn(Arc<Shared>, Shutdown) -> BoxFuture<'static, ()>;
-    let all: [(&str, Start); 20] = [
+    let all: [(&str, Start); 21] = [
+        ("server version", |shared, stop| Box::pin(server_version::run(shared, stop))),
         ("pools", |shared, stop| Box::pin(shared.pools.clone().run(stop))),
         ("catalog", |shared, stop| Box::pin(follow_catalog(shared, stop))),
         ("recovery", |shared, stop| Box::pin(shared.distributed.background(stop).0)),

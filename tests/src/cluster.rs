@@ -225,9 +225,13 @@ impl Cluster {
             ("--listen", format!("127.0.0.1:{}", port.number()).into()),
             ("--backend-password-file", password.as_os_str().to_owned()),
             ("--config", yaml.as_os_str().to_owned()),
-            ("--server-version", crate::server::programs()?.greeting().into()),
         ] {
             arguments.extend([flag.into(), value]);
+        }
+        // The option enables MariaDB's extended metadata. On MySQL, the proxy must find the dialect.
+        if !crate::server::is_mysql() {
+            arguments
+                .extend(["--server-version".into(), crate::server::programs()?.greeting().into()]);
         }
         let log = self.folder.path().join(format!("proxy{number}.log"));
         self.proxies.push(Node::start(&format!("proxy {number}"), port, arguments, log).await?);

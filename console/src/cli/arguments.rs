@@ -468,7 +468,7 @@ pub struct ProxyArguments {
     /// Directory for this proxy's SQL audit files [default: sql-audit, beside the backup directory]
     #[arg(long, env = "SHARDLINE_SQL_AUDIT_DIR", value_name = "DIR")]
     pub sql_audit_dir: Option<PathBuf>,
-    /// Server version reported to clients [default: the MariaDB version that this build emulates]
+    /// Server version reported to clients, which also selects the SQL dialect [default: that of the shards]
     #[arg(long, env = "SHARDLINE_SERVER_VERSION", value_name = "VERSION")]
     pub server_version: Option<String>,
     /// HTTP port options.

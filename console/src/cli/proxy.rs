@@ -90,6 +90,7 @@ fn proxy_config(arguments: &ProxyArguments) -> Result<ProxyConfig, Failure> {
     if let Some(workers) = arguments.workers {
         config.workers = workers.into();
     }
+    config.adopts_server_version = arguments.server_version.is_none();
     if let Some(version) = &arguments.server_version {
         config.server_version.clone_from(version);
         config.extended_metadata = version.contains("MariaDB");

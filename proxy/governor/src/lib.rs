@@ -18,7 +18,7 @@ use shardline_policy::{
 use shardline_registry::Registry;
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 /// Number of slots in which statements that match no rule are remembered.
@@ -67,14 +67,25 @@ pub struct Governor {
     /// The policies, and the newest catalog that has them.
     current: Mutex<(Epoch, Arc<Policies>)>,
     registry: Arc<Registry>,
-    is_mariadb: bool,
+    is_mariadb: AtomicBool,
 }
 
 impl Governor {
     /// Creates the governor for the sessions of `registry`. Time limits fail with MariaDB's error
     /// number if `is_mariadb`, and otherwise with MySQL's.
     pub fn new(registry: Arc<Registry>, is_mariadb: bool) -> Self {
-        Self { current: Mutex::default(), registry, is_mariadb }
+        Self { current: Mutex::default(), registry, is_mariadb: is_mariadb.into() }
+    }
+
+    /// Changes the error numbers, before the shards have run any statement.
+    pub fn set_family(&self, is_mariadb: bool) {
+        if self.is_mariadb.swap(is_mariadb, Ordering::Relaxed) != is_mariadb {
+            *self.current.lock() = Default::default();
+        }
+    }
+
+    fn is_mariadb(&self) -> bool {
+        self.is_mariadb.load(Ordering::Relaxed)
     }
 
     /// Returns the policies of `catalog` or of a later one. A rule that is new also applies to the
@@ -99,7 +110,7 @@ impl Governor {
         let compile = |(name, rule, version): (&str, StatementRule, Epoch)| {
             let known = old.rules.iter().find(|known| known.version == version).cloned();
             known.unwrap_or_else(|| {
-                let rule = CompiledRule::new(name, rule, version, self.is_mariadb);
+                let rule = CompiledRule::new(name, rule, version, self.is_mariadb());
                 rule.apply_to_running(&self.registry);
                 Arc::new(rule)
             })
@@ -112,8 +123,8 @@ impl Governor {
             rules,
             unmatched: (0..slots).map(|_| AtomicU64::new(0)).collect(),
             time_limits: [
-                time_limit("max_statement_time", time.statement_ms, self.is_mariadb),
-                time_limit("max_execution_time", time.select_ms, self.is_mariadb),
+                time_limit("max_statement_time", time.statement_ms, self.is_mariadb()),
+                time_limit("max_execution_time", time.select_ms, self.is_mariadb()),
             ],
             slow: SlowSqlPolicy::of(catalog),
             time,

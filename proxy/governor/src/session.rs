@@ -72,7 +72,7 @@ impl Governed {
         let (policies, account) = (governor.policies(catalog), catalog.users.get(&self.account));
         let limits = account.map(|it| it.admission.limits).unwrap_or_default();
         let name = "the account's max_statement_time";
-        self.account_time = time_limit(name, limits.statement_ms_max, governor.is_mariadb);
+        self.account_time = time_limit(name, limits.statement_ms_max, governor.is_mariadb());
         self.account_rows = Some(limits.rows_max).filter(|rows| *rows > 0);
         self.salt = xxh3_64_with_seed(self.account.as_bytes(), catalog.planned.0);
         self.is_watched = self.has_expired_password

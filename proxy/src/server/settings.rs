@@ -40,6 +40,8 @@ pub(super) fn refresh(shared: &Shared) {
         return;
     }
     let (mut config, mut wire) = (shared.startup.with_settings_of(&catalog), before.wire.clone());
+    config.server_version.clone_from(&before.config.server_version);
+    config.adopts_server_version = before.config.adopts_server_version;
     if config.client_authority != before.config.client_authority
         && let Err(error) = set_tls(&mut wire, &config)
     {
@@ -54,6 +56,23 @@ pub(super) fn refresh(shared: &Shared) {
     shared.statistics.set_keeps_traces(config.traces_to.is_some());
     shared.current.store(Arc::new(derive(config, wire, &catalog)));
     tracing::info!(epoch = %catalog.epoch, "applied the cluster's limits and settings");
+}
+
+/// Replaces the guessed version for new sessions.
+pub(super) fn set_server_version(shared: &Shared, server_version: String) {
+    let _reconfiguring = shared.reconfiguring.lock();
+    let before = shared.settings();
+    shared.governor.set_family(server_version.contains("MariaDB"));
+    let capabilities = before.wire.capabilities.difference(Capabilities::BULK_OPERATIONS);
+    let wire = ServerConfig {
+        server_version: server_version.clone(),
+        capabilities,
+        ..before.wire.clone()
+    };
+    let config =
+        ProxyConfig { server_version, adopts_server_version: false, ..before.config.clone() };
+    let derived = derive(config, wire, &shared.meta.catalog());
+    shared.current.store(Arc::new(CurrentSettings { records: before.records.clone(), ..derived }));
 }
 
 /// Runs the auditor whenever the settings enable it, until `stop`.

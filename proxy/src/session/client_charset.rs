@@ -48,7 +48,7 @@ impl Session {
         let shared = &self.exec.shared;
         let global =
             shared.distributed.server_defaults.syntax_mode().filter(|_| self.user != PEER_USER);
-        let plain = SqlMode::of_server(&shared.startup.server_version);
+        let plain = SqlMode::of_server(&shared.settings().config.server_version);
         // ORACLE comes with the modes that it implies.
         let known = global.as_ref().and_then(|it| plain.changed_to(&it.replace("ORACLE", "")).ok());
         self.exec.mode = known.unwrap_or(plain);

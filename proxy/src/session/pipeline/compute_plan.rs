@@ -174,9 +174,7 @@ impl Session {
         let shards: Vec<ShardId> =
             catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect();
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
-        if plan.compute.apart.is_some()
-            && !self.exec.shared.startup.server_version.contains("MariaDB")
-        {
+        if plan.compute.apart.is_some() && !self.exec.mode.is_mariadb() {
             // MySQL rejects most DML that reads its target (1093), but cannot detect it on copies.
             self.prepare_on_shard(statement.sql, &catalog).await?;
         }

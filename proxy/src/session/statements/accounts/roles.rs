@@ -36,14 +36,13 @@ impl Session {
 
     fn note_roles(&mut self) {
         self.known_rights = None;
-        self.exec.values.current_role =
-            match self.exec.shared.startup.server_version.contains("MariaDB") {
-                true => self.roles.first().cloned(),
-                false if self.roles.is_empty() => Some("NONE".to_owned()),
-                false => {
-                    let name = |role: &String| format!("{}@`%`", quote_identifier(role));
-                    Some(self.roles.iter().map(name).collect::<Vec<_>>().join(","))
-                }
-            };
+        self.exec.values.current_role = match self.exec.mode.is_mariadb() {
+            true => self.roles.first().cloned(),
+            false if self.roles.is_empty() => Some("NONE".to_owned()),
+            false => {
+                let name = |role: &String| format!("{}@`%`", quote_identifier(role));
+                Some(self.roles.iter().map(name).collect::<Vec<_>>().join(","))
+            }
+        };
     }
 }

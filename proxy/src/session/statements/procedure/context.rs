@@ -229,7 +229,7 @@ impl Session {
     pub(super) fn answer_called(&mut self, position: Position) {
         let status: Status = self.exec.status(position);
         // MariaDB sums the affected rows of all statements; MySQL reports the last statement's.
-        let adds_up = self.exec.shared.startup.server_version.contains("MariaDB");
+        let adds_up = self.exec.mode.is_mariadb();
         let last = u64::try_from(self.exec.values.row_count).unwrap_or(0);
         let affected_rows = if adds_up { self.affected } else { last };
         let warnings = self.exec.diagnostics.count();
