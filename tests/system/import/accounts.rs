@@ -50,6 +50,8 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
     let own = ["ALTER USER barred_here ACCOUNT LOCK", "REVOKE SELECT ON shop.* FROM cut_here"];
     sql::run(&mut cluster.connect().await?, &own).await?;
     let changes = [
+        // This stops the follower.
+        "CREATE TABLE shop.keyless (id INT)",
         "GRANT EXECUTE ON shop.* TO kept, barred_here, cut_here",
         "DROP USER dropped",
         "REVOKE SELECT ON shop.* FROM revoked",
@@ -64,6 +66,8 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
         Ok(())
     })
     .await?;
+    source.run(&["DROP TABLE shop.keyless"]).await?;
+    wait::until("the follower continues", HANG, || import.ends_with(0, "verify 1")).await?;
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     ensure!(reads("kept", "SELECT * FROM shop.own").await);
     ensure!(!reads("revoked", "SELECT * FROM shop.own").await);

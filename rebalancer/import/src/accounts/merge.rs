@@ -38,7 +38,7 @@ impl AccountState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportedAccount {
     /// Whether this import has created it, and may therefore drop it or change how it logs in.
-    is_own: bool,
+    pub(super) is_own: bool,
     /// The source's account when it was last applied.
     applied: Option<AccountState>,
     /// Its later states, which an interrupted round may have applied.

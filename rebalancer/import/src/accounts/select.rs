@@ -9,7 +9,7 @@ use super::{
     source::SourceAccounts,
     store::ImportedAccounts,
 };
-use crate::job::{Job, LISTED_MAX, shortened};
+use crate::job::{Job, LISTED_MAX, LeftOut, shortened};
 use shardline_model::{
     account::AccountName,
     catalog::{Catalog, User},
@@ -71,9 +71,17 @@ impl Selection {
 
     /// Puts what differs from the source into the import's status.
     pub(super) fn report(&self, job: &mut Job) {
-        job.left_out.retain(|it| !it.is_of_account());
-        for (kind, name, reason) in &self.left_out {
-            job.leave_out(kind, shortened(name.clone()), reason.clone());
+        let listed = self.left_out.iter().take(LISTED_MAX).map(|(kind, name, reason)| LeftOut {
+            kind: (*kind).to_owned(),
+            name: shortened(name.clone()),
+            reason: shortened(reason.clone()),
+        });
+        // Each entry is logged, and most rounds change none.
+        if listed.ne(job.left_out.iter().filter(|it| it.is_of_account()).cloned()) {
+            job.left_out.retain(|it| !it.is_of_account());
+            for (kind, name, reason) in &self.left_out {
+                job.leave_out(kind, shortened(name.clone()), reason.clone());
+            }
         }
         // Later notes need room too.
         self.notes.iter().take(LISTED_MAX / 2).for_each(|note| job.note(note.clone()));
@@ -250,7 +258,15 @@ impl<'a> Selector<'a> {
                     if is_imported && foreign.is_none_or(|it| has_same_password(login, it)) =>
                 {
                     self.note_host(name);
-                    self.add(name, login.clone());
+                    if self.is_more_open(login) {
+                        self.leave_out(
+                            name,
+                            "the cluster's own account lacks its lock, expiry or TLS requirement",
+                        );
+                        self.insert(name, login.clone());
+                    } else {
+                        self.add(name, login.clone());
+                    }
                 }
                 Ok(_) => self.leave_out(name, "the cluster has another account of this name"),
                 Err(_) if !is_imported && !namesakes.is_empty() => {}
@@ -262,6 +278,24 @@ impl<'a> Selector<'a> {
                 }
             }
         }
+    }
+
+    /// Whether an account that this import may not alter admits logins that the source refuses.
+    fn is_more_open(&self, source: &User) -> bool {
+        let is_own = self.imported.get(&source.name).is_some_and(|it| it.is_own);
+        self.catalog.users.get(&source.name).filter(|_| !is_own).is_some_and(|cluster| {
+            let restrictions = |it: &User| {
+                [
+                    it.admission.is_locked,
+                    it.password_age.is_expired,
+                    it.admission.requires != Default::default(),
+                ]
+            };
+            restrictions(source)
+                .into_iter()
+                .zip(restrictions(cluster))
+                .any(|(source, own)| source && !own)
+        })
     }
 
     fn note_host(&mut self, name: &SourceName) {
