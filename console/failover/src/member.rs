@@ -319,11 +319,13 @@ impl Member {
             return Ok(false);
         }
         let has_clones = format!("SELECT 1 FROM {}", table("performance_schema", "clone_status"));
-        let seeded = if self.is_busy(&has_clones).await? {
-            "MAX(end_time) FROM performance_schema.clone_status".to_owned()
-        } else {
-            format!("create_time + INTERVAL 1 SECOND FROM {branches}")
-        };
+        let mut seeded = format!("create_time + INTERVAL 1 SECOND FROM {branches}");
+        if self.is_busy(&has_clones).await? {
+            // A server with the plugin need not be a clone.
+            seeded = format!(
+                "IFNULL(MAX(end_time), (SELECT {seeded})) FROM performance_schema.clone_status"
+            );
+        }
         let older = format!(
             "SELECT 1 FROM _shardline.branch WHERE state = 1 \
              AND prepared_at < CONVERT_TZ((SELECT {seeded}), @@time_zone, '+00:00') LIMIT 1"
