@@ -62,6 +62,11 @@ impl ImportedAccount {
         (self.applied, self.announced) = (Some(state), Vec::new());
     }
 
+    /// The privileges that were last applied.
+    pub(super) fn privileges(&self) -> Option<&AccountPrivileges> {
+        self.applied.as_ref().map(|state| &state.privileges)
+    }
+
     /// Whether only this import has written the cluster's account.
     pub(super) fn is_untouched(&self, current: &User) -> bool {
         let current = AccountState::of(current);

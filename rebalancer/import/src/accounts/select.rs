@@ -300,11 +300,11 @@ impl<'a> Selector<'a> {
 
     fn note_host(&mut self, name: &SourceName) {
         let may_hide = |other: &SourceName| {
-            other.host != name.host
+            (other.user.is_empty() || other.user == name.user)
+                && other.host != name.host
                 && may_overlap(&name.host, &other.host)
                 && !precedes(&name.host, &other.host)
-                && (other.user.is_empty()
-                    || (other.user == name.user && !precedes(&other.host, &name.host)))
+                && (other.user.is_empty() || !precedes(&other.host, &name.host))
         };
         let mut others = self.source.logins.keys().chain(&self.source.anonymous);
         let problem = match &*name.host {
@@ -406,6 +406,11 @@ impl<'a> Selector<'a> {
             return;
         }
         let mut user = locked(key);
+        let earlier = self.imported.get(&user.name).and_then(|it| it.privileges());
+        if let Some(earlier) = earlier.filter(|_| is_unreadable) {
+            // The loss of a privilege of the import's account must not widen these.
+            return self.insert(name, User { rights: earlier.clone(), ..user });
+        }
         let mut origin = "its privileges";
         user.rights = held.unwrap_or_default();
         if is_unreadable && let Some(namesake) = self.catalog.users.get(&name.user) {
