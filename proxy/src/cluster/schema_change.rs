@@ -5,6 +5,7 @@
 mod settings;
 pub(crate) mod unlogged_settings;
 
+mod attempt_lock;
 mod in_doubt;
 pub(crate) mod row_probe;
 mod shards;

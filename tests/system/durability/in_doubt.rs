@@ -202,3 +202,25 @@ async fn an_operator_resolves_a_branch_whose_outcome_is_forgotten() -> Result<()
     ensure!(rows.await? == [["m1", "1"], ["aborted", "2"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_ends_the_connection_of_an_earlier_attempt() -> Result<()> {
+    let cluster = start("", 3).await?;
+    for ddl in ["ALTER TABLE d.t ADD n INT", "TRUNCATE d.t"] {
+        let (mut client, mut reader) = (cluster.connect(0).await?, cluster.connect(0).await?);
+        sql::run(&mut reader, &["BEGIN", "SELECT * FROM d.t"]).await?;
+        let change = tokio::spawn(async move { sql::run(&mut client, &[ddl]).await });
+        let id = wait::until("the change waits", HANG, async || {
+            cluster.catalog().await?.schema_changes.keys().next().copied().context("no change")
+        })
+        .await?;
+        // To the server, this is a connection whose statement is still on its way.
+        let mut earlier = cluster.shards[1].connect().await?;
+        let lock = format!("SELECT GET_LOCK('_shardline.schema_change.{}', 0)", id.0);
+        ensure!(sql::value(&mut earlier, &lock).await? == "1");
+        sql::run(&mut reader, &["COMMIT"]).await?;
+        change.await??;
+        ensure!(sql::run(&mut earlier, &["DO 0"]).await.is_err(), "{ddl}");
+    }
+    Ok(())
+}

@@ -6,7 +6,7 @@ mod waiting;
 use super::{
     SchemaChangeResult,
     applied::Attempts,
-    backfill, compare, log,
+    attempt_lock, backfill, compare, log,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -57,6 +57,8 @@ pub(super) struct SchemaChangeDriver {
     refusals: u32,
     /// Whether any shard may have been changed.
     touched: bool,
+    /// Whether this driver has begun to send statements.
+    has_attempted: bool,
     /// A table that must be empty. It is not stored, because a takeover cancels a waiting change.
     pub(super) assumes_empty: Option<TableId>,
     /// The owner before a takeover.
@@ -97,6 +99,7 @@ impl SchemaChangeDriver {
             error: None,
             refusals: 0,
             touched: false,
+            has_attempted: false,
             assumes_empty: None,
             predecessor: None,
             is_logged: false,
@@ -227,7 +230,7 @@ impl SchemaChangeDriver {
     ) -> Result<(), (ShardId, ShardFailure)> {
         for sql in &change.work.also {
             for shard in shards.clone() {
-                let done = shards::run_own(&self.shared, *shard, &change.work, sql).await;
+                let done = shards::run_own(&self.shared, *shard, change, sql).await;
                 done.map_err(|failure| (*shard, failure))?;
             }
         }
@@ -305,6 +308,16 @@ impl SchemaChangeDriver {
         before: &BTreeMap<ShardId, u64>,
         way: Direction,
     ) -> Result<(), (ShardId, ShardFailure)> {
+        if std::mem::replace(&mut self.has_attempted, true) || self.asker.is_none() {
+            for shard in before.keys() {
+                let ended = attempt_lock::end_earlier_attempt(
+                    &self.shared.distributed.control,
+                    *shard,
+                    self.id,
+                );
+                ended.await.map_err(|failure| (*shard, failure))?;
+            }
+        }
         let mut left = self.pending_shards(change, before, way).await?;
         left.sort_by_key(|shard| !has_single_table(&self.shared.meta.catalog(), change, *shard));
         let Some((first, others)) = left.split_first() else { return Ok(()) };
@@ -404,10 +417,11 @@ impl SchemaChangeDriver {
     ) -> Result<TextResult, ShardFailure> {
         if let Some(swap) = &change.work.swap {
             let steps = if way == Direction::Forward { &swap.forward } else { &swap.back };
-            let done = swap::run(&self.shared, shard, steps, || self.mine().is_some()).await;
+            let done =
+                swap::run(&self.shared, (shard, self.id), steps, || self.mine().is_some()).await;
             return done.map(|()| TextResult::default());
         }
-        match shards::run(&self.shared, shard, &change.work, way).await {
+        match shards::run(&self.shared, shard, change, way).await {
             Err(ShardFailure::ServerError(error)) if is_done_already(change, &error, way) => {
                 Ok(TextResult::default())
             }

@@ -1,7 +1,7 @@
 //! The per-shard work of a schema change: table locks that prove no transaction is using its
 //! tables, fingerprints of the definitions, and the statement itself.
 
-use super::{settings, unlogged_settings::with_settings};
+use super::{attempt_lock, settings, unlogged_settings::with_settings};
 use crate::{
     cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
@@ -13,8 +13,8 @@ use shardline_backend::{
 use shardline_model::{
     catalog::Catalog,
     change::Change,
-    id::{ShardId, TableId},
-    schema::{SchemaChange, SchemaObject, SchemaWork},
+    id::{MoveId, ShardId, TableId},
+    schema::{SchemaChange, SchemaObject},
     sql::quote_identifier,
 };
 use shardline_router::utf8_literal;
@@ -285,11 +285,11 @@ const FNV_PRIME: u64 = 0x0100_0000_01b3;
 pub(super) async fn run_own(
     shared: &Shared,
     shard: ShardId,
-    work: &SchemaWork,
+    SchemaChange { id, work, .. }: &SchemaChange,
     sql: &str,
 ) -> Result<(), ShardFailure> {
     let state = settings::state_for_definitions(&work.settings);
-    send(shared, shard, state, sql.as_bytes(), Direction::Forward).await.map(|_| ())
+    send(shared, (shard, *id), state, sql.as_bytes(), Direction::Forward).await.map(|_| ())
 }
 
 /// Runs the forward or undo statement on a shard, with the session's settings and over a pooled
@@ -297,7 +297,7 @@ pub(super) async fn run_own(
 pub(super) async fn run(
     shared: &Shared,
     shard: ShardId,
-    work: &SchemaWork,
+    SchemaChange { id, work, .. }: &SchemaChange,
     way: Direction,
 ) -> Result<TextResult, ShardFailure> {
     let (state, sql) = match (way, &work.back) {
@@ -307,12 +307,12 @@ pub(super) async fn run(
         }
         (Direction::Back, None) => return Ok(TextResult::default()),
     };
-    send(shared, shard, state, sql, way).await
+    send(shared, (shard, *id), state, sql, way).await
 }
 
 async fn send(
     shared: &Shared,
-    shard: ShardId,
+    (shard, change): (ShardId, MoveId),
     mut state: SessionState,
     sql: &[u8],
     way: Direction,
@@ -331,7 +331,7 @@ async fn send(
             let _ = state.set_variable(name, SqlLiteral::integer(0));
         }
     }
-    let done = run_on(&mut connection, &state, sql).await;
+    let done = run_on(&mut connection, change, &state, sql).await;
     // This thread serves no sessions, so no session may reuse the connection.
     connection.poison();
     done
@@ -339,6 +339,7 @@ async fn send(
 
 async fn run_on(
     connection: &mut shardline_backend::PooledConnection,
+    change: MoveId,
     state: &SessionState,
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {
@@ -347,6 +348,10 @@ async fn run_on(
         BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
     };
     connection.apply(state).await.map_err(failure)?;
+    let taken = connection
+        .query_rows(attempt_lock::take_sql(change).as_bytes(), TextLimits::default())
+        .await;
+    attempt_lock::check_taken(&taken.map_err(|error| ShardFailure::Lost(error.to_string()))?)?;
     let sql = if connection.server_version().contains("MariaDB") {
         with_settings(state, sql)
     } else {

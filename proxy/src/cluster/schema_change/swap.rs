@@ -1,14 +1,14 @@
 //! Reads a table's attachments from a shard, and runs the steps of a swap there. It uses the
 //! configured account, which is the definer of all triggers.
 
-use super::shards::ShardFailure;
+use super::{attempt_lock, shards::ShardFailure};
 use crate::{
     cluster::{context::Shared, schema::texts},
     error::SqlError,
 };
 use shardline_model::{
     catalog::Table,
-    id::ShardId,
+    id::{MoveId, ShardId},
     sql::quote_qualified,
     swap::{Constraint, DefinitionSource, SwapStep},
 };
@@ -57,7 +57,7 @@ impl DefinitionSource for ShardDefinitions {
 /// Runs the steps on a shard, each only while `is_owner` holds: this account is not fenced.
 pub(super) async fn run(
     shared: &Shared,
-    shard: ShardId,
+    (shard, change): (ShardId, MoveId),
     steps: &[SwapStep],
     is_owner: impl Fn() -> bool,
 ) -> Result<(), ShardFailure> {
@@ -72,6 +72,9 @@ pub(super) async fn run(
         error => ShardFailure::Lost(error.to_string()),
     };
     let mut connection = ShardDefinitions::open(shared, shard).await.map_err(failure)?.0;
+    attempt_lock::check_taken(
+        &connection.query(&attempt_lock::take_sql(change)).await.map_err(failure)?,
+    )?;
     for step in steps {
         if !is_owner() {
             return Err(ShardFailure::Lost("this proxy has lost its lease".into()));
