@@ -10,6 +10,7 @@ mod in_doubt;
 pub(crate) mod row_probe;
 mod shards;
 
+mod name_exchange;
 mod swap;
 
 mod backfill;

@@ -224,3 +224,32 @@ async fn a_retry_ends_the_connection_of_an_earlier_attempt() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_takeover_exchanges_the_names_of_equal_tables_once() -> Result<()> {
+    let mut cluster = start("schema.shard_done=pause:3600000@5", 3).await?;
+    let mut client = cluster.connect(0).await?;
+    let before = sql::rows(&mut client, "SELECT * FROM d.t ORDER BY id").await?;
+    sql::run(&mut client, &["CREATE TABLE d.n LIKE d.t"]).await?;
+    let exchange = ["RENAME TABLE d.t TO d.x, d.n TO d.t, d.x TO d.n"];
+    let renamed = tokio::spawn(async move { sql::run(&mut client, &exchange).await });
+    wait::until("the first shard has run it", HANG, async || {
+        sql::value(&mut cluster.shards[0].connect().await?, "SELECT id FROM d.n").await
+    })
+    .await?;
+    cluster.proxies[0].process.kill().await?;
+    ensure!(renamed.await?.is_err());
+    cluster.proxies[0].restart().await?;
+    wait::until("the change has ended", HANG, async || {
+        ensure!(cluster.catalog().await?.schema_changes.is_empty());
+        let markers = "SHOW TABLES FROM _shardline LIKE 'renam%'";
+        ensure!(sql::rows(&mut cluster.shards[0].connect().await?, markers).await?.is_empty());
+        Ok(())
+    })
+    .await?;
+    cluster.wait_proxy(0).await?;
+    ensure!(
+        sql::rows(&mut cluster.connect(0).await?, "SELECT * FROM d.n ORDER BY id").await? == before
+    );
+    Ok(())
+}

@@ -7,6 +7,7 @@ use super::{
     SchemaChangeResult,
     applied::Attempts,
     attempt_lock, backfill, compare, log,
+    name_exchange::NameExchange,
     progress::{self, has_single_table, is_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -400,9 +401,12 @@ impl SchemaChangeDriver {
             if is_first_look && was_stuck && way == Direction::Forward {
                 self.outcomes.record(*shard, before.get(shard) == before.get(&leader));
             }
-            if self.outcomes.has_applied(*shard, leader, before, &now)
-                == (way == Direction::Forward)
-            {
+            let mut has_applied = self.outcomes.has_applied(*shard, leader, before, &now);
+            if let Some(exchange) = NameExchange::of(change) {
+                has_applied |=
+                    exchange.has_run(control, *shard).await.map_err(|it| lost(it.to_string()))?;
+            }
+            if has_applied == (way == Direction::Forward) {
                 self.done.insert(*shard, way);
             }
         }
@@ -420,6 +424,12 @@ impl SchemaChangeDriver {
             let done =
                 swap::run(&self.shared, (shard, self.id), steps, || self.mine().is_some()).await;
             return done.map(|()| TextResult::default());
+        }
+        if let Some(exchange) = NameExchange::of(change) {
+            return exchange
+                .run(&self.shared, shard, change, way)
+                .await
+                .map(|()| TextResult::default());
         }
         match shards::run(&self.shared, shard, change, way).await {
             Err(ShardFailure::ServerError(error)) if is_done_already(change, &error, way) => {
@@ -466,7 +476,12 @@ impl SchemaChangeDriver {
             return DriverAction::Pause;
         }
         match self.shared.meta.propose(ended).await {
-            Ok(_) => DriverAction::Over,
+            Ok(_) => {
+                if let Some(exchange) = NameExchange::of(change) {
+                    exchange.drop_markers(&self.shared).await;
+                }
+                DriverAction::Over
+            }
             Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
                 DriverAction::Look
             }

@@ -233,7 +233,7 @@ async fn look(
 }
 
 /// Error numbers for a missing table or database.
-const ABSENT: [u16; 2] = [NO_SUCH_TABLE, 1049];
+pub(super) const ABSENT: [u16; 2] = [NO_SUCH_TABLE, 1049];
 
 /// Returns the fingerprint that `objects` have if none of them exists.
 pub(super) fn absent(objects: &BTreeSet<SchemaObject>) -> u64 {
