@@ -6,6 +6,7 @@ use crate::{
     decoder::{Event, EventBody},
     error::DecodeError,
     gtid::{mariadb::MariadbGtidEvent, mysql::MysqlGtidEvent},
+    header::EventKind,
     row_spool::RowSpool,
     rows::{ChangeKind, Row, RowImages, Rows},
     table_map::TableMap,
@@ -94,6 +95,9 @@ pub enum CollectError {
         /// `ROLLBACK` or `ROLLBACK TO`.
         statement: &'static str,
     },
+    /// A statement that reads variables or generates ids, and may have changed any table.
+    #[error("a change was logged in statement format; set binlog_format=ROW for all sessions")]
+    QueryWithContext,
     /// A change has no row images.
     #[error("part of the transaction was logged in statement format: {sql}")]
     Statement {
@@ -116,6 +120,8 @@ const STATEMENT_BYTES_MAX: usize = 1 << 30;
 /// Collects events into transactions. Rows of tables that `wanted` rejects are skipped undecoded.
 #[derive(Debug, Default)]
 pub struct TransactionCollector {
+    /// Whether the last event has set a variable for a query.
+    follows_context: bool,
     open: Option<OpenTransaction>,
     /// The transaction that has ended, and its rows that no part has had yet.
     ended: Option<(Transaction, RowSpool)>,
@@ -215,11 +221,20 @@ impl TransactionCollector {
             }
             return Ok(last);
         }
+        let is_context = EventKind::from_byte(event.header.kind) == Some(EventKind::QueryContext);
+        let has_context = std::mem::replace(&mut self.follows_context, is_context);
         match event.body {
             EventBody::MariadbGtid(gtid) => {
                 self.begin(TransactionId::Mariadb(gtid), gtid.standalone)
             }
             EventBody::MysqlGtid(gtid) => self.begin(TransactionId::Mysql(gtid), true),
+            EventBody::Query(query)
+                if has_context
+                    && !query.starts_with("SAVEPOINT")
+                    && !query.starts_with("ROLLBACK TO") =>
+            {
+                Err(CollectError::QueryWithContext)
+            }
             EventBody::Query(query) => self.query(query, end),
             EventBody::Rows(rows) => self.rows(rows, wanted),
             EventBody::Xid(xid) => Ok(self.commit(Some(xid), end, "XID event")?),

@@ -108,6 +108,7 @@ async fn statements_and_xa_are_refused_by_name() -> Result<()> {
         let from = stream::end(&mut connection, Family::Mariadb).await?;
         sql::run(&mut connection, statements).await?;
         let error = stream::read(&server, Family::Mariadb, 70, &from).await;
+        let error = error.and_then(|events| stream::transactions(events, &|_| true));
         let text = format!("{:#}", error.err().context("nothing was refused")?);
         ensure!(text.contains(word), "{text}");
     }

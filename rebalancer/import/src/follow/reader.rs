@@ -8,7 +8,7 @@ use crate::{
     shape::Shape,
 };
 use shardline_binlog::{
-    DecodeError, Decoder, Event, EventBody, TableMap, Transaction, TransactionCollector,
+    DecodeError, Decoder, Event, EventBody, EventKind, TableMap, Transaction, TransactionCollector,
     control::{Checksum, Query},
     transaction::{CollectError, CollectProgress},
 };
@@ -169,6 +169,10 @@ impl Sequencer {
 
     /// Adds an event that ends at `offset`.
     fn add_event(&mut self, event: Event, offset: u64) -> Result<(), Error> {
+        // The statement that follows is handled as an unknown change.
+        if EventKind::from_byte(event.header.kind) == Some(EventKind::QueryContext) {
+            return Ok(());
+        }
         let is_heartbeat = matches!(event.body, EventBody::Heartbeat(_));
         let is_artificial = event.header.flags.is_artificial();
         self.unix_s = Some(event.header.timestamp.into());
