@@ -20,9 +20,6 @@ pub const UTC: &str = "+00:00";
 /// Functions that read the session's time zone without a `TIMESTAMP` column.
 pub(crate) const ZONE_FUNCTIONS: [&str; 2] = ["from_unixtime(", "unix_timestamp("];
 
-/// After this many vain searches of about 2,000 rare zones, a table's other rows are spared them.
-const RARE_FAILURES_MAX: u32 = 3;
-
 /// Whether a copy of the table's rows needs a [`ZoneFinder`].
 pub fn depends_on_time_zone(table: &TableSchema) -> bool {
     let reads_zone = |column: &ColumnSchema| {
@@ -107,9 +104,8 @@ pub struct ZoneFinder {
     zones: Vec<RowSettings>,
     /// How many of them stay in front.
     preferred: usize,
-    /// The zones to try after those, and how often they have left rows without one.
+    /// The zones to try after those.
     rare: Vec<String>,
-    rare_failures: u32,
     /// Whether [`SIGNED_SUBTRACTION`] is still to be tried if a value cannot be computed.
     may_overflow: bool,
 }
@@ -270,7 +266,6 @@ impl ZoneFinder {
             zones: vec![RowSettings::default()],
             preferred: 0,
             rare: Vec::new(),
-            rare_failures: 0,
             may_overflow: false,
             probe,
         };
@@ -335,10 +330,6 @@ impl ZoneFinder {
                 break;
             }
             server.query(format!("DELETE {matching}").as_bytes()).await?;
-        }
-        self.rare_failures += u32::from(found.contains(&None));
-        if self.rare_failures >= RARE_FAILURES_MAX {
-            self.rare.clear();
         }
         server.query(RowSettings::default().statement().as_bytes()).await?;
         Ok(found)

@@ -153,6 +153,7 @@ impl Undo<'_> {
         }
         match found {
             Some(at) => names[..=at].rotate_right(1),
+            None if self.may_recompute => {}
             // The branch needs an operator anyway, so its other rows are spared the search.
             None => names.truncate(1),
         }
