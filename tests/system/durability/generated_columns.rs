@@ -494,6 +494,12 @@ async fn compensation_restores_dates_parsed_in_other_sql_modes() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compensation_does_not_change_a_stored_quotient() -> Result<()> {
+    compensate_quotient(12, 4, "0.142857142857").await?;
+    compensate_quotient(4, 12, "0.142857142000").await
+}
+
+/// Aborts a DELETE, after sessions with two values of `div_precision_increment` have used the table.
+async fn compensate_quotient(of_insert: u8, of_later_reads: u8, stored: &str) -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let (mut anchor, mut branch) =
         (cluster.connect_shard("s1").await?, cluster.connect_shard("s2").await?);
@@ -505,10 +511,12 @@ async fn compensation_does_not_change_a_stored_quotient() -> Result<()> {
     ];
     sql::run(&mut client, &setup).await?;
     let insert = [
-        "SET div_precision_increment = 12",
+        &format!("SET div_precision_increment = {of_insert}"),
         "FLUSH TABLES",
         "INSERT INTO d.t (id) VALUES (1)",
         "FLUSH TABLES",
+        &format!("SET div_precision_increment = {of_later_reads}"),
+        "SELECT * FROM d.t a, d.t b, d.t c, d.t e",
     ];
     sql::run(&mut branch, &insert).await?;
     sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
@@ -519,10 +527,7 @@ async fn compensation_does_not_change_a_stored_quotient() -> Result<()> {
         let listed = sql::rows(&mut cluster.connect().await?, "SHOW TRANSACTIONS").await?;
         let rows =
             sql::rows(&mut cluster.connect_shard("s2").await?, "SELECT part FROM d.t").await?;
-        ensure!(
-            rows == [["0.142857142857"]] || listed.iter().any(|it| it[1] == "stuck"),
-            "{rows:?}"
-        );
+        ensure!(rows == [[stored]] || listed.iter().any(|it| it[1] == "stuck"), "{rows:?}");
         Ok(())
     })
     .await

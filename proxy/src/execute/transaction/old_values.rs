@@ -161,7 +161,10 @@ impl HintLog<'_> {
             distributed.lacks_stored_columns(self.catalog, self.shard, &rows.table).await;
         let table = self.catalog.table(&rows.table.database, &rows.table.table);
         let Some(table) = table.filter(|_| !is_virtual) else { return Ok(Extent::Table) };
-        let differs = differs(table, "", self.exec.mode);
+        let differs = match table.depends_on_opening_session() {
+            true => "TRUE".to_owned(),
+            false => differs(table, "", self.exec.mode),
+        };
         let select = format!("{QUERY_PREFIX} {} WHERE", select_fingerprints(table));
 
         if table.parses_dates() {
@@ -169,8 +172,7 @@ impl HintLog<'_> {
         }
 
         if let Some(condition) = &rows.condition {
-            let is_predictable =
-                rows.zone() == zone && !table.parses_dates() && !table.depends_on_opening_session();
+            let is_predictable = rows.zone() == zone && !table.parses_dates();
             let filter = if is_predictable { &differs } else { "TRUE" };
             let sql = format!("{select} ({condition}) AND {filter}");
             // A condition can fail on a row that its statement never looked at.
