@@ -24,6 +24,8 @@ pub const SCHEMA_CHANGES_MAX: usize = 64;
 pub const SCHEMA_SQL_BYTES_MAX: usize = 1 << 20;
 /// Number of ended schema changes that stay in the job list.
 pub const SCHEMA_JOBS_KEPT: usize = 32;
+/// The named lock, on the first shard that serves, by which `shard add` makes schema changes wait.
+pub const SHARD_ADD_LOCK: &str = "_shardline.shard_add";
 
 /// An active schema change, possibly applied on only some of the shards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

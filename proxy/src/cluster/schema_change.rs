@@ -8,6 +8,7 @@ pub(crate) mod unlogged_settings;
 mod attempt_lock;
 mod in_doubt;
 pub(crate) mod row_probe;
+mod shard_add;
 mod shards;
 
 mod name_exchange;

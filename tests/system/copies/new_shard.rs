@@ -2,8 +2,9 @@
 
 use super::hostile::Hostile;
 use crate::operations::ends_with;
-use anyhow::Result;
-use shardline_tests::UpCluster;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, sql};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_shard_has_the_same_definitions() -> Result<()> {
@@ -15,4 +16,46 @@ async fn a_new_shard_has_the_same_definitions() -> Result<()> {
     hostile
         .assert_same_shards(cluster.connect_shard("s1").await?, cluster.connect_shard("s3").await?)
         .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_shard_misses_no_concurrent_schema_change() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+        "CREATE TABLE d.b (id INT PRIMARY KEY) BROADCAST",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let is_over = AtomicBool::new(false);
+    let add = async {
+        // It is refused while a schema change is active.
+        for _ in 0..50 {
+            if ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await.is_ok() {
+                break;
+            }
+        }
+        is_over.store(true, Ordering::Relaxed);
+        Ok(())
+    };
+    let change = async {
+        for number in (0..1_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            let begun = std::time::Instant::now();
+            sql::run(
+                &mut client,
+                &[format!("ALTER TABLE d.t ADD CONSTRAINT c{number} CHECK (id > 0)")],
+            )
+            .await?;
+            tokio::time::sleep(begun.elapsed()).await;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(add, change)?;
+    ensure!(cluster.catalog().await?.apart.is_empty(), "the shard is still joining");
+    let show = async |shard| {
+        sql::rows(&mut cluster.connect_shard(shard).await?, "SHOW CREATE TABLE d.t").await
+    };
+    assert_eq!(show("s1").await?, show("s2").await?);
+    Ok(())
 }

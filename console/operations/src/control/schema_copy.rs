@@ -13,7 +13,11 @@ use shardline_model::{
 };
 use shardline_mysql::account::Account;
 use shardline_syntax::ddl::ShownTable;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The definitions of copied tables, as the source and the target show them. Servers of different
+/// versions show the same table differently.
+pub(crate) type CopiedTables = BTreeSet<[String; 2]>;
 
 /// Makes the schema of the target, which owns no rows, match the source. Returns `true` if a
 /// broadcast table was changed, which loses its rows on the target.
@@ -21,6 +25,7 @@ pub(crate) async fn copy_schema(
     catalog: &Catalog,
     [source, target]: [&ServerAddress; 2],
     account: &Account,
+    copied: &mut CopiedTables,
 ) -> Result<bool, OperationError> {
     let databases: Vec<String> = catalog.databases.keys().cloned().collect();
     let name = shardline_admin::server::place(target);
@@ -31,7 +36,7 @@ pub(crate) async fn copy_schema(
     drop_outdated(&wanted, &databases, target).await?;
     let mut lost = false;
     for database in &databases {
-        for name in copy_tables(database, source, target).await? {
+        for name in copy_tables(database, source, target, copied).await? {
             lost |=
                 catalog.table(database, &name).is_some_and(|it| it.kind == TableKind::Broadcast);
         }
@@ -88,13 +93,13 @@ pub(crate) async fn copy_database(
     Ok(())
 }
 
-/// Creates an empty table or a new sequence.
+/// Creates an empty table or a new sequence, and returns its definition on the source.
 pub(crate) async fn copy_table(
     database: &str,
     name: &str,
     source: &mut Session,
     target: &mut Session,
-) -> Result<(), OperationError> {
+) -> Result<String, OperationError> {
     let table = source.read_table(database, name).await?;
     let mut create = table.create.clone();
     // As a table, a sequence would lose its bounds and increment.
@@ -103,7 +108,7 @@ pub(crate) async fn copy_table(
         create = source.texts(&show).await?.concat().pop().unwrap_or(create);
     }
     target.run(&format!("USE {}", quote_identifier(database))).await?;
-    target.run(&create).await
+    target.run(&create).await.map(|()| table.create_without_counter())
 }
 
 /// Copies a database and its tables, and returns the names of those created or dropped.
@@ -111,6 +116,7 @@ async fn copy_tables(
     database: &str,
     source: &mut Session,
     target: &mut Session,
+    copied: &mut CopiedTables,
 ) -> Result<Vec<String>, OperationError> {
     copy_database(database, source, target).await?;
     let quoted = quote_identifier(database);
@@ -119,11 +125,14 @@ async fn copy_tables(
     let (list, mut wanted, mut changed) =
         (list_sql("TABLE", database), BTreeMap::new(), Vec::new());
     for name in source.texts(&list).await?.concat() {
-        wanted.insert(name.clone(), source.read_table(database, &name).await?);
+        wanted.insert(
+            name.clone(),
+            source.read_table(database, &name).await?.create_without_counter(),
+        );
     }
     for name in target.texts(&list).await?.concat() {
         let own = target.read_table(database, &name).await?.create_without_counter();
-        if wanted.get(&name).is_some_and(|it| it.create_without_counter() == own) {
+        if wanted.get(&name).is_some_and(|it| *it == own || copied.contains(&[it.clone(), own])) {
             wanted.remove(&name);
         } else {
             target.run(&format!("DROP TABLE {}", quote_identifier(&name))).await?;
@@ -131,7 +140,9 @@ async fn copy_tables(
         }
     }
     for name in wanted.into_keys() {
-        copy_table(database, &name, source, target).await?;
+        let original = copy_table(database, &name, source, target).await?;
+        copied
+            .insert([original, target.read_table(database, &name).await?.create_without_counter()]);
         changed.push(name);
     }
     Ok(changed)

@@ -10,20 +10,26 @@ use shardline_base::unix_s;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
     change::Change,
-    id::Epoch,
+    schema::{SHARD_ADD_LOCK, SchemaStage},
     sql::quote_identifier,
 };
 use shardline_rebalancer::{
     Direction, FlowSettings, MoveError, MoveSpec, MovedRows, Mover, TableSpec, preflight::Severity,
     spec::NAME_MAX,
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Maximum time that writes to broadcast tables are blocked while the change stream drains.
 const STANDSTILL_MAX: Duration = Duration::from_millis(800);
 /// Maximum attempts to drain the change stream; writes resume between attempts.
 const ATTEMPTS_MAX: u32 = 60;
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum wait for running schema changes. New ones wait meanwhile, by default for up to 50 s.
+const SCHEMA_CHANGE_WAIT_MAX: Duration = Duration::from_secs(30);
+const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// Timeout for copying the broadcast tables.
 const COPY_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -95,7 +101,8 @@ impl Topology {
             new_server::prepare(&catalog, &mut target).await?;
         }
         let servers = [&source.primary, &primary];
-        schema_copy::copy_schema(&catalog, servers, &self.control.account).await?;
+        let mut copied = schema_copy::CopiedTables::new();
+        schema_copy::copy_schema(&catalog, servers, &self.control.account, &mut copied).await?;
         let mut copying = self.copying(&request.name, &catalog, &source, &primary)?;
         if let Some(copying) = &mut copying {
             copy(&mut copying.mover, joining).await.map_err(copy_failed)?;
@@ -108,35 +115,50 @@ impl Topology {
                 self.control.propose(change).await?.epoch
             }
         };
-        self.serve(request, since, &catalog, (&mut from, servers), copying).await?;
+        self.control.wait_for_acknowledgement(since).await?;
+        // The catalog does not show all DDL since the first copy: it lacks routines and indexes.
+        let now = self.block_schema_changes(&mut from).await?;
+        if schema_copy::copy_schema(&now, servers, &self.control.account, &mut copied).await?
+            || broadcast(&now) != broadcast(&catalog)
+        {
+            return Err(
+                schema_changed().hint(format!("retry: shardline shard add {}", request.name))
+            );
+        }
+        self.serve(request, &now, from, copying).await?;
         if let Some(local) = self.local.get().filter(|_| request.local) {
             local.joined(&request.name, request.compute).await?;
         }
         self.shard(&request.name).await
     }
 
-    /// Takes a shard from joining to serving.
+    /// Makes schema changes wait until `first` is closed, and returns the catalog once none runs.
+    async fn block_schema_changes(&self, first: &mut Server) -> Result<Catalog, OperationError> {
+        let lock = format!("SELECT 1 FROM DUAL WHERE GET_LOCK('{SHARD_ADD_LOCK}', 1)");
+        let deadline = Instant::now() + SCHEMA_CHANGE_WAIT_MAX;
+        while Instant::now() < deadline {
+            let is_locked = !first.rows(&lock).await?.is_empty();
+            let status = self.control.meta.cluster_status().await;
+            let catalog = self.control.catalog();
+            if is_locked
+                && status.is_ok_and(|it| it.epoch <= catalog.epoch)
+                && catalog.schema_changes.values().all(|it| it.stage == SchemaStage::Waiting)
+            {
+                return Ok(catalog);
+            }
+            tokio::time::sleep(POLL_PERIOD).await;
+        }
+        Err(schema_changed().hint("wait for the schema changes in SHOW JOBS, then retry"))
+    }
+
+    /// Takes a shard from joining to serving. The connection `from` blocks schema changes.
     async fn serve(
         &self,
         request: &AddRequest,
-        since: Epoch,
-        before: &Catalog,
-        (from, servers): (&mut Server, [&ServerAddress; 2]),
+        now: &Catalog,
+        mut from: Server,
         copying: Option<BroadcastCopy>,
     ) -> Result<(), OperationError> {
-        self.control.wait_for_acknowledgement(since).await?;
-        // All DDL reaches the shard from here on, but DDL since the schema copy did not.
-        let now = self.control.catalog();
-        if now.databases != before.databases {
-            let again = "the schema changed while the shard was being added";
-            let again = OperationError::precondition("changed_meanwhile", again)
-                .hint(format!("retry: shardline shard add {}", request.name));
-            if schema_copy::copy_schema(&now, servers, &self.control.account).await?
-                || broadcast(&now) != broadcast(before)
-            {
-                return Err(again);
-            }
-        }
         let mut done = None;
         if let Some(BroadcastCopy { mut mover, tables }) = copying {
             let verified = mover.verify().await.map_err(copy_failed)?;
@@ -150,14 +172,17 @@ impl Topology {
                 )
                 .hint("check for direct writes to the shards that bypass the proxy, then retry"));
             }
-            end_stream(&mut mover, &tables, from).await?;
+            end_stream(&mut mover, &tables, &mut from).await?;
             done = Some(mover);
         }
         let id = now.shard_named(&request.name).map(|shard| shard.id);
         let id = id.ok_or_else(|| OperationError::not_found("shard", &request.name))?;
         self.control.join_binlog(id).await?;
         let apart = request.compute.then_some(ShardStatus::Computing);
+        // A lost connection has lost its lock.
+        from.run("DO 1").await?;
         let epoch = self.control.propose(Change::SetApart { id, apart }).await?.epoch;
+        drop(from);
         // Only now: an attempt interrupted before this point needs the stream state to resume.
         if let Some(mut mover) = done
             && let Err(error) = mover.forget().await
@@ -266,6 +291,11 @@ async fn copy(mover: &mut Mover, goes_on: bool) -> Result<(), MoveError> {
         limit_ms: u64::try_from(COPY_MAX.as_millis()).unwrap_or(u64::MAX),
     };
     tokio::time::timeout(COPY_MAX, mover.copied()).await.map_err(late)?
+}
+
+fn schema_changed() -> OperationError {
+    let message = "the schema changed while the shard was being added";
+    OperationError::precondition("changed_meanwhile", message)
 }
 
 /// Drains and stops the change stream under a read lock on the source tables, so that every write

@@ -6,7 +6,7 @@
 use super::{DriverAction, SchemaChangeDriver};
 use crate::{
     cluster::schema_change::{
-        in_doubt, log, row_probe,
+        in_doubt, log, row_probe, shard_add,
         shards::{self, Locks},
     },
     error::{SqlError, number},
@@ -30,6 +30,10 @@ impl SchemaChangeDriver {
         {
             self.error.get_or_insert(error);
             return self.end(change, SchemaEnd::Undone).await;
+        }
+        let serving = shards::open_shards(&self.shared.meta.catalog());
+        if shard_add::check_complete(&self.shared, &serving).await.is_err() {
+            return DriverAction::Pause;
         }
         self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
         if self.shared.meta.catalog().barrier.is_some() {
@@ -103,10 +107,7 @@ impl SchemaChangeDriver {
         let begun = match looked {
             Ok(before) => match self.is_in_the_way(change, &before) {
                 Some(shard) => Err(format!("shard {shard} already has an object with this name")),
-                None => {
-                    let stage = SchemaStage::Running { before, back: false };
-                    self.change(since, stage).await
-                }
+                None => self.record_running(since, before).await,
             },
             Err(error) => Err(error.to_string()),
         };
@@ -119,6 +120,16 @@ impl SchemaChangeDriver {
         };
         locks.release().await;
         followed
+    }
+
+    async fn record_running(
+        &self,
+        since: Epoch,
+        before: BTreeMap<ShardId, u64>,
+    ) -> Result<Epoch, String> {
+        let shards = Vec::from_iter(before.keys().copied());
+        let since = self.change(since, SchemaStage::Running { before, back: false }).await?;
+        shard_add::check_complete(&self.shared, &shards).await.map(|()| since)
     }
 
     /// Checks that the locked tables have no in-doubt rows, and none at all if the change needs that.
@@ -171,7 +182,7 @@ impl SchemaChangeDriver {
             None => Some(SqlError::interrupted()),
             Some(_) if by_hand.is_some() => by_hand,
             Some((deadline, _)) if Instant::now() >= *deadline => Some(SqlError::blocked_by(
-                "open transactions on its tables, or one in doubt (see shardline txn list)",
+                "open transactions on its tables, one in doubt (see shardline txn list), or shard add",
             )),
             Some(_) => None,
         }
