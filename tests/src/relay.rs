@@ -45,6 +45,8 @@ pub enum Fault {
     Swallow,
     /// Nothing is read, so the sender's TCP window fills up.
     Hold,
+    /// The sender's end of the connection is closed, and the receiver is not told.
+    Strand,
 }
 
 /// The running relay. Faults can be changed while connections are open.
@@ -168,6 +170,14 @@ async fn pump(
     let mut passed = 0_u64;
     loop {
         let fault = *faults.borrow_and_update();
+        if fault == Fault::Strand {
+            // This half keeps the receiver's socket open until the relay is dropped.
+            tokio::spawn(async move {
+                while faults.changed().await.is_ok() {}
+                drop(to);
+            });
+            return Err(Cut);
+        }
         if fault == Fault::Hold {
             if faults.changed().await.is_err() {
                 return Ok(());
@@ -192,7 +202,7 @@ async fn pump(
                 usize::try_from(limit.saturating_sub(passed)).unwrap_or(count).min(count)
             }
             Fault::Swallow => 0,
-            Fault::None | Fault::Delay(_) | Fault::Hold => count,
+            Fault::None | Fault::Delay(_) | Fault::Hold | Fault::Strand => count,
         };
         if let Fault::Delay(delay) = fault {
             tokio::time::sleep(delay).await;

@@ -76,6 +76,8 @@ pub struct BackendConnection {
     login: Option<Login>,
     /// The registration that lets the pool abort the connection when the primary changes.
     cuttable: Option<SocketRegistration>,
+    /// `None` if no pool has opened it.
+    pub(crate) server_thread: Option<crate::half_open::ServerThread>,
 }
 
 /// ER_MAX_PREPARED_STMT_COUNT_REACHED.
@@ -111,6 +113,7 @@ impl BackendConnection {
             logs_rows: false,
             login: None,
             cuttable: None,
+            server_thread: None,
         }
     }
 

@@ -42,6 +42,7 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
                 timeouts = 0;
                 backoff.reset();
                 pool.set_up();
+                clean_up(&pool, &mut control).await;
                 None
             }
             ProbeResult::NoAnswer if timeouts + 1 < TIMEOUTS_MAX => {
@@ -66,6 +67,14 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
             return;
         }
     }
+}
+
+/// Kills half-open connections. After a failure, the next probe connects anew and retries.
+async fn clean_up(pool: &ShardPool, control: &mut Option<BackendConnection>) {
+    let Some(connection) = control else { return };
+    let done =
+        tokio::time::timeout(pool.config().probe_timeout, pool.kill_half_open(connection)).await;
+    control.take_if(|_| !matches!(done, Ok(Ok(()))));
 }
 
 /// Waits until the next probe of a healthy shard is due.

@@ -11,6 +11,7 @@ pub mod connect;
 mod connection;
 mod failover_wait;
 pub mod gate;
+mod half_open;
 mod health;
 pub mod import_sources;
 mod kept_tables;

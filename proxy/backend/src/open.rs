@@ -2,15 +2,15 @@
 
 use crate::{
     BackendError, ConnClass, TextLimits, config::BackendAccount, connect::connect,
-    connection::BackendConnection, failover_wait::read_only, logins::Login, pool::ShardPool,
-    pool_set::KillKind,
+    connection::BackendConnection, failover_wait::read_only, half_open::ServerThread,
+    logins::Login, pool::ShardPool, pool_set::KillKind,
 };
 use shardline_base::chain;
 use shardline_model::{
     catalog::ServerAddress,
     sql::{kill_connection, kill_query},
 };
-use std::sync::Weak;
+use std::{sync::Weak, time::Instant};
 
 impl ShardPool {
     /// Opens a connection outside the pool limit, for probes and KILL.
@@ -62,6 +62,8 @@ impl ShardPool {
             .register(connection.wire().stream())
             .map_err(|error| self.no_login(error.to_string()))?;
         connection.set_cuttable(cuttable);
+        connection.server_thread =
+            Some(ServerThread { id: connection.thread_id(), term, opened: Instant::now() });
         // The connection can be aborted from here on, but an earlier primary change missed it.
         if self.core().lock().term != term {
             return Err(

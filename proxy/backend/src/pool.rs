@@ -61,6 +61,8 @@ pub(super) struct PoolInner {
     pub(super) handover: Option<Handover>,
     /// Incremented whenever the pool abandons a primary.
     pub(super) term: u64,
+    /// Connections that the server may still keep open.
+    pub(super) broken: Vec<crate::half_open::ServerThread>,
 }
 
 impl PoolInner {
@@ -124,6 +126,7 @@ impl ShardPool {
             replicas: shard.replicas.clone(),
             handover: None,
             term: 0,
+            broken: Vec::new(),
         };
         ShardPool {
             shard: shard.id,
@@ -544,6 +547,7 @@ impl PooledConnection {
             let class = connection.class();
             pool.core.lock().state.give_back(now, connection, class, self.origin)
         } else {
+            pool.remember_broken(connection.server_thread);
             if connection.is_broken() {
                 pool.suspicion.notify_one();
             }

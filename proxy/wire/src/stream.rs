@@ -27,9 +27,11 @@ pub enum Stream {
 }
 
 impl From<TcpStream> for Stream {
-    /// Disables Nagle's algorithm, since packets are already written in batches.
+    /// Disables Nagle's algorithm, since packets are already written in batches. Like a server, enables
+    /// TCP keepalive, which ends the transaction of a client whose machine is gone.
     fn from(stream: TcpStream) -> Self {
-        // If the option cannot be set, the socket is slower but still works.
+        // The socket also works without these options.
+        let _ = rustix::net::sockopt::set_socket_keepalive(&stream, true);
         let _ = stream.set_nodelay(true);
         Self::Plain(stream.into())
     }

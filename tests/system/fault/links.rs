@@ -97,3 +97,25 @@ async fn a_client_that_closes_its_side_is_let_go() -> Result<()> {
     ensure!(sql::value(&mut good, "SELECT 1").await? == "1", "others go on");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_half_open_server_connection_loses_its_locks() -> Result<()> {
+    let links = shardline_tests::cluster::Links::Relays;
+    let config =
+        ClusterConfig { shards: 1, meta: 1, proxies: 1, links, ..ClusterConfig::default() };
+    let cluster = cluster_with_tables(config).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(&mut client, &["BEGIN", "INSERT INTO d.t VALUES (1, 1)"]).await?;
+    cluster.relays[0].set(Direction::ToServer, Fault::Strand);
+    wait::until("the link is down", timing::HANG, async || {
+        ensure!(cluster.status().await?.shards[0].state != "up");
+        Ok(())
+    })
+    .await?;
+    ensure!(client.query_drop("INSERT INTO d.t VALUES (2, 2)").await.is_err());
+    let mut server = cluster.shards[0].connect().await?;
+    ensure!(server.query_drop("SELECT * FROM d.t FOR UPDATE NOWAIT").await.is_err());
+    cluster.relays[0].heal();
+    ensure!(sql::rows(&mut server, "SELECT * FROM d.t FOR UPDATE").await?.is_empty());
+    Ok(())
+}
