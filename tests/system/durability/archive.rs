@@ -310,8 +310,21 @@ mod slow {
             Ok(())
         })
         .await?;
+        let first_s =
+            json(&fixture.cluster, &["backup", "archive", "show"]).await?["first_unix_s"].as_u64();
+        RecoveryPlan::find(&fixture.archive(), Some(first_s.context("no time")? * 1_000))?;
         fixture.insert().await?;
         fixture.recover(3).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_damaged_dump_is_replaced() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        fixture.insert().await?;
+        let dumps = files(&fixture.archive().join("shard-1"), ".zst")?;
+        let file = fs::OpenOptions::new().write(true).open(&dumps[0])?;
+        std::os::unix::fs::FileExt::write_all_at(&file, b"damage", 20)?;
+        fixture.insert().await
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -323,7 +323,7 @@ impl ArchiveDir {
     }
 
     /// Reads a day's recovery points, oldest first. Truncated lines are skipped.
-    fn points(&self, day: u64) -> Result<Vec<RecoveryPoint>, OperationError> {
+    pub(super) fn points(&self, day: u64) -> Result<Vec<RecoveryPoint>, OperationError> {
         let path = self.points_file(day);
         let file = match File::open(&path) {
             Ok(file) => file,

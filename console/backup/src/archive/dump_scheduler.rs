@@ -4,7 +4,7 @@ use super::{
     archiver::{ArchiverHealth, IsSound},
     clone::uncloned_table,
     directory::ArchiveDir,
-    dump::{DumpSource, discard, dump},
+    dump::{DumpSource, check, discard, dump},
     follow::{Follower, has_transactions, position, server_id},
     points::now_ms,
     record::{BaseDump, BinlogRun, DumpFormat},
@@ -32,7 +32,7 @@ use std::{
     collections::BTreeMap,
     path::Path,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 const POLL_PERIOD: Duration = Duration::from_secs(1);
@@ -62,8 +62,13 @@ struct ShardDumps {
     loss: Option<Epoch>,
     /// Since when no dump has led to the current run, in Unix milliseconds.
     missing_since_ms: Option<u64>,
+    /// The newest dump's file when its checksum last matched.
+    verified: Option<FileVersion>,
     failure: Option<Failure>,
 }
+
+/// A dump's start, and when its file was last modified.
+type FileVersion = (u64, SystemTime);
 
 struct Failure {
     message: String,
@@ -124,7 +129,7 @@ impl DumpScheduler {
         let Some((run, shard)) = runs.last().zip(shard) else { return Ok(()) };
         let connects = state.checked == Some(run.number)
             || tokio::task::block_in_place(|| reaches_head(&self.place, id, run));
-        let newest = bases.last().filter(|_| connects);
+        let newest = bases.last().filter(|base| connects && self.is_intact(id, base, state));
         let loss = lost_commits::last_repaired(&self.meta.catalog(), id);
 
         if newest.is_none() {
@@ -139,8 +144,28 @@ impl DumpScheduler {
             }
             self.add_dump(&shard, run, newest.is_none()).await?;
         }
-        *state = ShardDumps { checked: Some(run.number), loss, ..ShardDumps::default() };
+        *state = ShardDumps {
+            checked: Some(run.number),
+            loss,
+            verified: state.verified,
+            ..ShardDumps::default()
+        };
         Ok(())
+    }
+
+    /// Reads a dump back once, and again whenever its file was modified.
+    fn is_intact(&self, id: ShardId, base: &BaseDump, state: &mut ShardDumps) -> bool {
+        let modified =
+            self.place.dump(id, base.began_ms, base.form).metadata().and_then(|it| it.modified());
+        let version = modified.ok().map(|time| (base.began_ms, time));
+        if state.verified != version {
+            let checked = tokio::task::block_in_place(|| check(&self.place, id, base));
+            let checked = checked.inspect_err(
+                |error| tracing::warn!(shard = %id, %error, "replacing a damaged dump"),
+            );
+            state.verified = checked.ok().and(version);
+        }
+        state.verified.is_some()
     }
 
     /// Whether `run` is being copied from the serving primary. Otherwise the shard may have begun another

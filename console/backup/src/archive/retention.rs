@@ -20,6 +20,35 @@ pub(super) fn purge_before(place: &ArchiveDir, at_ms: u64) -> Result<(), Operati
     place.expire(&obsolete(place, &oldest, DumpCheck::Checksum)?)
 }
 
+impl ArchiveDir {
+    /// Reads the oldest recovery point that has its dumps. Points are removed only by whole days, so
+    /// they outlast those.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn oldest_retained(&self) -> Result<Option<RecoveryPoint>, OperationError> {
+        let has_dumps = |point: &RecoveryPoint| {
+            point.shards.iter().all(|(shard, at)| {
+                let bases = self.bases(*shard).unwrap_or_default();
+                bases
+                    .iter()
+                    .any(|base| base.run < at.run || (base.run == at.run && at.gtid.has(&base.has)))
+            })
+        };
+        for day in numbered(self.root(), "points-", ".jsonl") {
+            match self.edges(day)? {
+                Some((first, _)) if has_dumps(&first) => return Ok(Some(first)),
+                Some((_, last)) if has_dumps(&last) => {
+                    let points = self.points(day)?;
+                    return Ok(points.get(points.partition_point(|it| !has_dumps(it))).cloned());
+                }
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
 /// The files that neither `oldest` nor a later point needs.
 fn obsolete(
     place: &ArchiveDir,

@@ -203,7 +203,9 @@ impl Recovery {
                 let BaseDump { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
                 Some((name, DumpView { form, began_unix_s: began_ms / 1_000, bytes }))
             });
-            Ok::<_, OperationError>((place.ends()?, place.bytes(), dumps.collect()))
+            let oldest = place.oldest_retained()?;
+            let ends = place.ends()?.map(|(first, last)| (oldest.unwrap_or(first), last));
+            Ok::<_, OperationError>((ends, place.bytes(), dumps.collect()))
         });
         let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
         let (ends, bytes, dumps) = looked.await.map_err(broken)??;
