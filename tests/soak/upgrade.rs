@@ -7,6 +7,8 @@ use shardline_tests::{
     UpCluster,
     import::{self, ImportCommand, Source},
     process, released, sql,
+    timing::HANG,
+    wait,
 };
 use std::{path::Path, process::Stdio};
 
@@ -149,4 +151,36 @@ async fn an_import_a_shadow_alter_and_the_binlog_continue_from_0_10_0() -> Resul
     imports.json("rollback 1 --yes").await?;
     ensure!(import::checksums(&mut source.server.connect().await?, "legacy").await? == expected);
     json(&new, &cluster, &["sql-audit", "verify"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn accounts_that_0_10_0_imported_follow_the_source() -> Result<()> {
+    let old = released::V0_10.program()?;
+    let mut cluster = UpCluster::start_program(&old, &["--shards", "1"], None, &[]).await?;
+    let (source, imports) = (Source::start("legacy").await?, ImportCommand::of(&cluster));
+    let names = "kept@'10.%', dropped@'10.%', changed@'%'";
+    let setup = [
+        "CREATE DATABASE legacy",
+        "CREATE TABLE legacy.note (id INT PRIMARY KEY)",
+        &format!("CREATE USER {}", names.replace("%'", "%' IDENTIFIED BY 'secret'")),
+        &format!("GRANT SELECT ON legacy.* TO {names}"),
+    ];
+    source.run(&setup).await?;
+    imports.json(&format!("start {} --accounts --yes", source.arguments("legacy"))).await?;
+    cluster.process().kill().await?;
+    cluster.restart(&[]).await?;
+    wait::until("the import has resumed", HANG, async || {
+        ensure!(cluster.catalog().await?.users.contains_key("'kept'@'10.%'"));
+        Ok(())
+    })
+    .await?;
+
+    source.run(&["DROP USER dropped@'10.%'", "ALTER USER changed IDENTIFIED BY 'other'"]).await?;
+    imports.json("cutover 1 --yes --old-server unchanged").await?;
+    for name in ["kept", "dropped", "changed"] {
+        let login =
+            mysql_async::Conn::new(cluster.options().user(Some(name)).pass(Some("secret"))).await;
+        ensure!(login.is_ok() == (name == "kept"), "{name}");
+    }
+    Ok(())
 }

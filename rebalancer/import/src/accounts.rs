@@ -9,10 +9,12 @@ mod patterns;
 mod select;
 mod source;
 mod store;
+mod upgrade;
 
 use crate::{
     definers::Definers,
     error::{ImportError, Result},
+    job::State,
     server::Server,
     tracker::Tracker,
 };
@@ -36,8 +38,13 @@ pub(crate) async fn sync(
     let id = tracker.job.id;
     let mut imported = store::load(&tracker.importer.fresh_catalog().await?, id)?;
     let needed = definers.accounts(id, imported.keys());
-    let source = source::read(server, tracker.job.settings.with_accounts, &needed).await?;
+    let mut source = source::read(server, tracker.job.settings.with_accounts, &needed).await?;
     let (catalog, job) = (tracker.importer.fresh_catalog().await?, &mut tracker.job);
+    if job.settings.with_accounts && job.state != State::Preparing && !store::exists(&catalog, id)?
+    {
+        imported = upgrade::adopt(&source, &catalog, job);
+    }
+    upgrade::add_widened(&mut source, &imported, job);
     let selection = Selection::new(&source, &needed, &imported, &catalog, job);
     selection.report(job);
     for (key, user) in &selection.users {

@@ -133,7 +133,7 @@ fn locked(name: String) -> User {
     user
 }
 
-fn has_same_password(one: &User, other: &User) -> bool {
+pub(super) fn has_same_password(one: &User, other: &User) -> bool {
     (!one.native_verifier.is_empty() && one.native_verifier == other.native_verifier)
         || (!one.sha2_verifier.is_empty() && one.sha2_verifier == other.sha2_verifier)
         || (one.ed25519_key.is_some() && one.ed25519_key == other.ed25519_key)

@@ -30,6 +30,11 @@ fn read_part(catalog: &Catalog, name: &str) -> Result<(ImportedAccounts, Option<
     Ok((accounts, Some(record.version)))
 }
 
+/// Whether the accounts have ever been saved.
+pub(super) fn exists(catalog: &Catalog, import: u32) -> Result<bool> {
+    Ok(read_part(catalog, &accounts_record(import, 0))?.1.is_some())
+}
+
 pub(super) fn load(catalog: &Catalog, import: u32) -> Result<ImportedAccounts> {
     let mut all = ImportedAccounts::new();
     for part in 0..PARTS {
@@ -38,10 +43,10 @@ pub(super) fn load(catalog: &Catalog, import: u32) -> Result<ImportedAccounts> {
     Ok(all)
 }
 
-/// Writes the records that differ. The first one always exists.
+/// Writes the records that differ. The first one always exists, and is written last.
 pub(super) async fn save(importer: &Importer, import: u32, all: &ImportedAccounts) -> Result<()> {
     let catalog = importer.fresh_catalog().await?;
-    for part in 0..PARTS {
+    for part in (0..PARTS).rev() {
         let name = accounts_record(import, part);
         let (stored, version) = read_part(&catalog, &name)?;
         let own = all.iter().filter(|(key, _)| xxh3_64(key.as_bytes()) % PARTS == part);
