@@ -56,7 +56,7 @@ struct BroadcastCopy {
 }
 
 impl Topology {
-    /// Adds a shard, resuming any interrupted attempt.
+    /// Adds a shard. An interrupted attempt starts again, since the tables may have changed since.
     ///
     /// # Errors
     /// The shard cannot be added. The operation can be retried.
@@ -65,20 +65,22 @@ impl Topology {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
         let known = self.control.catalog().shard_named(&request.name).cloned();
-        let joining = match &known {
-            Some(shard) if !self.control.catalog().is_joining(shard.id) => {
-                let message = format!("shard {} already exists", shard.name);
-                return Err(OperationError::precondition("exists", message));
-            }
-            known => known.is_some(),
-        };
+        if let Some(shard) = known.as_ref().filter(|it| !self.control.catalog().is_joining(it.id)) {
+            let message = format!("shard {} already exists", shard.name);
+            return Err(OperationError::precondition("exists", message));
+        }
         let (primary, replicas) = self.new_server(request).await?;
         // Only that server was checked for data, which the copy would overwrite.
-        if let Some(shard) = known.filter(|shard| shard.primary != primary) {
+        if let Some(shard) = known.as_ref().filter(|shard| shard.primary != primary) {
             let (name, server) = (&shard.name, shardline_admin::server::place(&shard.primary));
             let message = format!("shard {name} is already joining on {server}");
             return Err(OperationError::precondition("exists", message)
                 .hint(format!("name that server, or run `shardline shard remove {name}` first")));
+        }
+        if let Some(shard) = &known {
+            self.mark_former_shard(&self.control.catalog(), shard).await;
+            let removed = self.control.propose(Change::RemoveShard { id: shard.id }).await?;
+            self.control.wait_for_acknowledgement(removed.epoch).await?;
         }
         let catalog = self.control.catalog();
         let mut target = self.control.server(&request.name, &primary).await?;
@@ -92,29 +94,25 @@ impl Topology {
         };
         let mut from = self.control.server(&source.name, &source.primary).await?;
         self.require_intact(&source).await?;
-        if !joining {
-            self.refuse_known_server(&catalog, &primary)?;
-            self.refuse_same_server(&catalog, &mut target).await?;
-            if !request.local {
-                new_server::refuse_other_zone(&mut target, &mut from).await?;
-            }
-            new_server::prepare(&catalog, &mut target).await?;
+        self.refuse_known_server(&catalog, &primary)?;
+        self.refuse_same_server(&catalog, &mut target).await?;
+        if !request.local {
+            new_server::refuse_other_zone(&mut target, &mut from).await?;
+        }
+        match known {
+            Some(_) => new_server::clear(&catalog, &mut target).await?,
+            None => new_server::prepare(&catalog, &mut target).await?,
         }
         let servers = [&source.primary, &primary];
         let mut copied = schema_copy::CopiedTables::new();
         schema_copy::copy_schema(&catalog, servers, &self.control.account, &mut copied).await?;
         let mut copying = self.copying(&request.name, &catalog, &source, &primary)?;
         if let Some(copying) = &mut copying {
-            copy(&mut copying.mover, joining).await.map_err(copy_failed)?;
+            copy(&mut copying.mover).await.map_err(copy_failed)?;
         }
-        let since = match joining {
-            true => self.control.catalog().epoch,
-            false => {
-                let (name, primary) = (request.name.clone(), primary.clone());
-                let change = Change::JoinShard { name, primary, replicas };
-                self.control.propose(change).await?.epoch
-            }
-        };
+        let join =
+            Change::JoinShard { name: request.name.clone(), primary: primary.clone(), replicas };
+        let since = self.control.propose(join).await?.epoch;
         self.control.wait_for_acknowledgement(since).await?;
         // The catalog does not show all DDL since the first copy: it lacks routines and indexes.
         let now = self.block_schema_changes(&mut from).await?;
@@ -183,7 +181,6 @@ impl Topology {
         from.run("DO 1").await?;
         let epoch = self.control.propose(Change::SetApart { id, apart }).await?.epoch;
         drop(from);
-        // Only now: an attempt interrupted before this point needs the stream state to resume.
         if let Some(mut mover) = done
             && let Err(error) = mover.forget().await
         {
@@ -269,22 +266,18 @@ impl Topology {
 }
 
 /// Copies the tables, and leaves the change stream running.
-async fn copy(mover: &mut Mover, goes_on: bool) -> Result<(), MoveError> {
-    let mut prepared = mover.is_prepared().await?;
-    if prepared && !goes_on {
+async fn copy(mover: &mut Mover) -> Result<(), MoveError> {
+    if mover.is_prepared().await? {
         // Left by an interrupted attempt, whose copied rows have been dropped.
         mover.forget().await?;
-        prepared = false;
     }
-    if !prepared {
-        let findings = mover.preflight().await?;
-        let hinders = |severity| severity == Severity::Blocking;
-        if let Some(finding) = findings.iter().find(|finding| hinders(finding.severity)) {
-            let (id, reason) = ("to the new shard".to_owned(), finding.to_string());
-            return Err(MoveError::Step { id, step: "copy the broadcast tables", reason });
-        }
-        mover.prepare().await?;
+    let findings = mover.preflight().await?;
+    let hinders = |severity| severity == Severity::Blocking;
+    if let Some(finding) = findings.iter().find(|finding| hinders(finding.severity)) {
+        let (id, reason) = ("to the new shard".to_owned(), finding.to_string());
+        return Err(MoveError::Step { id, step: "copy the broadcast tables", reason });
     }
+    mover.prepare().await?;
     mover.start(Direction::Forward).await?;
     let late = |_| MoveError::TimedOut {
         what: "copying the broadcast tables",

@@ -158,8 +158,13 @@ pub(super) async fn prepare(catalog: &Catalog, target: &mut Server) -> Result<()
             );
         }
     }
+    clear(catalog, target).await
+}
+
+/// Marks a server that has passed those checks, and drops the cluster's databases on it.
+pub(super) async fn clear(catalog: &Catalog, target: &mut Server) -> Result<(), OperationError> {
     mark(catalog, target).await?;
-    for database in &databases {
+    for database in catalog.databases.keys() {
         target.run(&format!("DROP DATABASE IF EXISTS {}", quote_identifier(database))).await?;
     }
     Ok(())
