@@ -168,7 +168,7 @@ impl ArchiveDir {
     }
 
     /// Reads a shard's records named `{prefix}N.json`. A corrupt one counts as lost.
-    fn records<T: DeserializeOwned>(
+    pub(super) fn records<T: DeserializeOwned>(
         &self,
         shard: ShardId,
         prefix: &str,

@@ -186,7 +186,7 @@ pub(super) fn check(
             .hint("restore to an earlier point in time"));
     }
     let mut hashed = Hashed { inner: io::sink(), hash: Sha256::new(), bytes: 0 };
-    let read = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hashed));
+    let read = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut hashed));
     let sound = to_hex(&hashed.hash.finalize()) == base.sha256
         && environment.is_none_or(|it| zstd::stream::copy_decode(it, io::sink()).is_ok());
     match read {
@@ -196,7 +196,7 @@ pub(super) fn check(
             Err(OperationError::precondition("damaged", message)
                 .hint("restore to an earlier point in time"))
         }
-        Err(error) => Err(OperationError::failed("disk", error.to_string())),
+        Err(error) => Err(crate::logical::store::failed("read", &path, &error)),
     }
 }
 

@@ -70,7 +70,11 @@ fn plan_shard(
         tracing::warn!(%shard, %error, "skipping a damaged dump");
         bases.retain(|base| *base != plan.base);
     }
-    place.check_records(shard).and(Err(error))
+    place.check_records(shard)?;
+    // A dump whose file is lost or truncated is not among the bases.
+    let recorded = place.records(shard, "dump-")?;
+    let lost = plan_replay(&recorded, &runs, at).filter(|_| error.code == "no_dump");
+    lost.map_or(Ok(()), |plan| dump::check(place, shard, &plan.base)).and(Err(error))
 }
 
 /// Returns the newest of the `earlier` plans that replays the unresolved branches, unless `plan` does.
