@@ -62,7 +62,16 @@ pub enum SchemaObject {
     Table(String, String),
 }
 
+/// The start of the table name that stands for a stored program.
+const PROGRAM_PREFIX: &str = "_shardline_program_";
+
 impl SchemaObject {
+    /// Stands for a routine or a trigger. Changes of two with the same hash merely wait for each other.
+    pub fn program(database: &str, name: &str) -> Self {
+        let hash = crc32fast::hash(name.to_lowercase().as_bytes());
+        Self::Table(database.to_owned(), format!("{PROGRAM_PREFIX}{hash}"))
+    }
+
     /// Returns the name of the object's database.
     pub fn database(&self) -> &str {
         match self {
@@ -230,6 +239,14 @@ pub struct NewSchemaChange {
 }
 
 impl SchemaChange {
+    /// Whether it creates or drops a routine or a trigger.
+    pub fn is_of_program(&self) -> bool {
+        self.objects.iter().any(|object| {
+            let SchemaObject::Table(_, name) = object else { return false };
+            name.strip_prefix(PROGRAM_PREFIX).is_some_and(|hash| hash.parse::<u32>().is_ok())
+        })
+    }
+
     /// Returns the AUTO_INCREMENT resets in this change, as (database, table, next value).
     pub fn restarts(&self) -> impl Iterator<Item = (&str, &str, u64)> {
         restarts(&self.work.changes)

@@ -142,7 +142,9 @@ impl ClusterBinlog {
     /// # Errors
     /// A shard is unavailable.
     pub async fn log_change(&self, change: &SchemaChange, is_revert: bool) -> Result<(), CdcError> {
-        let (work, objects) = (&change.work, change.objects.iter().cloned().collect());
+        let work = &change.work;
+        // Without objects, a barrier is ordered with all transactions. A program may use any table.
+        let objects = change.objects.iter().filter(|_| !change.is_of_program()).cloned().collect();
         let Some(logged) = &work.logged else { return Ok(()) };
         // A shadow table can be swapped in and out many times.
         let turn = work.shadow.as_ref().map(|_| change.since);

@@ -32,6 +32,8 @@ pub struct SchemaChangeSpec {
     pub online: bool,
     /// The statement for the shards.
     pub forward: Vec<u8>,
+    /// What the job list shows instead of that.
+    pub summary: Option<String>,
     /// The statement that undoes it, if there is one.
     pub back: Option<String>,
     /// How to detect whether a shard has applied it.
@@ -89,9 +91,10 @@ impl SchemaChangeSpec {
             swap,
             shadow,
             logged,
+            summary,
             ..
         } = self;
-        let mut summary = String::from_utf8_lossy(&forward).into_owned();
+        let mut summary = summary.unwrap_or_else(|| String::from_utf8_lossy(&forward).into_owned());
         let cut = summary.floor_char_boundary(SUMMARY_BYTES_MAX);
         summary.truncate(cut);
         let mut fills = fills.into_iter();
@@ -156,6 +159,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         tables: BTreeSet::new(),
         online: false,
         forward: sql.to_vec(),
+        summary: None,
         back: None,
         told: ApplyDetection::ByDefinition,
         also: Vec::new(),

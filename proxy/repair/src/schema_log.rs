@@ -94,7 +94,7 @@ pub struct Entry {
     pub keeps_rows: bool,
     /// Whether it may run again after an interruption.
     pub is_repeatable: bool,
-    /// Whether it only defines a view, which can be copied from another shard instead.
+    /// Whether it only defines a view or a stored program, which can be copied from another shard instead.
     pub is_view: bool,
     /// The statements, for one new connection; none if they are too long.
     pub steps: Vec<Step>,
@@ -107,7 +107,10 @@ impl Entry {
         let tables = change.tables.iter().filter_map(|id| catalog.table_by_id(*id));
         let tables = tables.filter(|it| {
             let is_changed = work.shadow.as_ref().is_none_or(|shadow| shadow.table == it.id);
-            is_changed && !it.is_view() && !catalog.is_global_index(it.id)
+            is_changed
+                && !change.is_of_program()
+                && !it.is_view()
+                && !catalog.is_global_index(it.id)
         });
         let is_rename = work.forward.get(..6).is_some_and(|it| it.eq_ignore_ascii_case(b"RENAME"));
         let is_view =
@@ -120,7 +123,7 @@ impl Entry {
                 || work.swap.is_some()
                 || (change.online && work.shadow.is_none()),
             is_repeatable: work.swap.is_some() || work.told != ApplyDetection::ByDefinition,
-            is_view: work.changes.iter().any(is_view),
+            is_view: change.is_of_program() || work.changes.iter().any(is_view),
             steps: steps(work),
         })
     }

@@ -40,6 +40,7 @@ mod server_environment;
 mod settings;
 mod shard_removal;
 mod standalone;
+mod stored_programs;
 mod unlocked_reads;
 mod unlogged_settings;
 mod unusual_tables;

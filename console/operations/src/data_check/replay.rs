@@ -309,7 +309,7 @@ impl<'a> Replay<'a> {
             .await
     }
 
-    /// The log has no triggers, and an outdated one would keep its table out of the recycle bin.
+    /// An outdated trigger would keep its table out of the recycle bin.
     /// The repair of the definitions copies the current ones afterwards.
     async fn drop_triggers(
         &mut self,

@@ -8,7 +8,7 @@ use super::{
     applied::Attempts,
     attempt_lock, backfill, compare, log,
     name_exchange::NameExchange,
-    progress::{self, has_single_table, is_done_already},
+    progress::{self, has_single_table, unless_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
     swap,
@@ -60,6 +60,8 @@ pub(super) struct SchemaChangeDriver {
     touched: bool,
     /// Whether this driver has begun to send statements.
     has_attempted: bool,
+    /// Whether an earlier attempt, of any driver, may have sent statements.
+    is_retry: bool,
     /// A table that must be empty. It is not stored, because a takeover cancels a waiting change.
     pub(super) assumes_empty: Option<TableId>,
     /// The owner before a takeover.
@@ -101,6 +103,7 @@ impl SchemaChangeDriver {
             refusals: 0,
             touched: false,
             has_attempted: false,
+            is_retry: false,
             assumes_empty: None,
             predecessor: None,
             is_logged: false,
@@ -272,6 +275,16 @@ impl SchemaChangeDriver {
             self.record_error(change, &error.on_shard(&name, "retrying the rollback")).await;
             return DriverAction::Pause;
         }
+        // The first shard has to accept a program, which had no dry run, before any other gets it.
+        if change.is_of_program() && self.done.is_empty() {
+            if log::TRANSIENT.contains(&error.number)
+                && (self.is_retry || change.work.swap.is_some())
+            {
+                return DriverAction::Pause;
+            }
+            self.error = Some(error);
+            return self.end(change, SchemaEnd::Undone).await;
+        }
         let unknown = match change.work.told {
             ApplyDetection::Again(_) => self.asker.is_none(),
             ApplyDetection::ByDefinition => false,
@@ -309,7 +322,8 @@ impl SchemaChangeDriver {
         before: &BTreeMap<ShardId, u64>,
         way: Direction,
     ) -> Result<(), (ShardId, ShardFailure)> {
-        if std::mem::replace(&mut self.has_attempted, true) || self.asker.is_none() {
+        self.is_retry = std::mem::replace(&mut self.has_attempted, true) || self.asker.is_none();
+        if self.is_retry {
             for shard in before.keys() {
                 let ended = attempt_lock::end_earlier_attempt(
                     &self.shared.distributed.control,
@@ -422,8 +436,11 @@ impl SchemaChangeDriver {
         if let Some(swap) = &change.work.swap {
             let steps = if way == Direction::Forward { &swap.forward } else { &swap.back };
             let done =
-                swap::run(&self.shared, (shard, self.id), steps, || self.mine().is_some()).await;
-            return done.map(|()| TextResult::default());
+                swap::run(&self.shared, (shard, change), steps, || self.mine().is_some()).await;
+            if !change.is_of_program() {
+                return done;
+            }
+            return unless_done_already(change, done, way, self.is_retry);
         }
         if let Some(exchange) = NameExchange::of(change) {
             return exchange
@@ -431,12 +448,12 @@ impl SchemaChangeDriver {
                 .await
                 .map(|()| TextResult::default());
         }
-        match shards::run(&self.shared, shard, change, way).await {
-            Err(ShardFailure::ServerError(error)) if is_done_already(change, &error, way) => {
-                Ok(TextResult::default())
-            }
-            done => done,
-        }
+        unless_done_already(
+            change,
+            shards::run(&self.shared, shard, change, way).await,
+            way,
+            self.is_retry,
+        )
     }
 
     /// Also tries the change on joining shards. Any definition they lack is copied later.

@@ -18,10 +18,12 @@ const DUPLICATE_KEY: u16 = 1062;
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Whether a write may succeed later: after a lost connection, too many connections, a shutdown, a
-/// lock conflict, a read-only server or a kill.
+/// The errors for too many connections, a shutdown, a lock conflict, a read-only server and a kill.
+pub(super) const TRANSIENT: [u16; 7] = [1040, 1053, 1205, 1213, 1290, 1317, 1927];
+
+/// Whether a write may succeed later.
 pub(super) fn is_transient(error: &ControlError) -> bool {
-    error.number().is_none_or(|it| [1040, 1053, 1205, 1213, 1290, 1317, 1927].contains(&it))
+    error.number().is_none_or(|it| TRANSIENT.contains(&it))
 }
 
 /// The error for a change while a shard is being repaired: it may still lack earlier changes.

@@ -1,7 +1,8 @@
 //! How the driver of a schema change recognizes that a step is already done.
 
-use super::shards::Direction;
+use super::shards::{Direction, ShardFailure};
 use crate::{cluster::context::Shared, error::SqlError};
+use shardline_backend::TextResult;
 use shardline_ddl::held_names::HeldNames;
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -11,8 +12,25 @@ use shardline_model::{
 };
 use std::time::Instant;
 
+/// Accepts an error which says that the step is done. For a program, only a retry can have caused it.
+pub(super) fn unless_done_already(
+    change: &SchemaChange,
+    result: Result<TextResult, ShardFailure>,
+    way: Direction,
+    is_retry: bool,
+) -> Result<TextResult, ShardFailure> {
+    match result {
+        Err(ShardFailure::ServerError(error))
+            if (is_retry || !change.is_of_program()) && is_done_already(change, &error, way) =>
+        {
+            Ok(TextResult::default())
+        }
+        result => result,
+    }
+}
+
 /// Whether an error means that the shard has already applied, or already undone, the change.
-pub(super) fn is_done_already(change: &SchemaChange, error: &SqlError, way: Direction) -> bool {
+fn is_done_already(change: &SchemaChange, error: &SqlError, way: Direction) -> bool {
     match (way, &change.work.told) {
         (Direction::Forward, ApplyDetection::Again(numbers)) => numbers.contains(&error.number),
         (Direction::Forward, ApplyDetection::ByDefinition) => false,

@@ -6,9 +6,11 @@ use crate::{
     cluster::{context::Shared, schema::texts},
     error::SqlError,
 };
+use shardline_backend::TextResult;
 use shardline_model::{
     catalog::Table,
-    id::{MoveId, ShardId},
+    id::ShardId,
+    schema::SchemaChange,
     sql::quote_qualified,
     swap::{Constraint, DefinitionSource, SwapStep},
 };
@@ -55,12 +57,13 @@ impl DefinitionSource for ShardDefinitions {
 }
 
 /// Runs the steps on a shard, each only while `is_owner` holds: this account is not fenced.
+/// For a trigger, it returns the warnings of the last.
 pub(super) async fn run(
     shared: &Shared,
-    (shard, change): (ShardId, MoveId),
+    (shard, change): (ShardId, &SchemaChange),
     steps: &[SwapStep],
     is_owner: impl Fn() -> bool,
-) -> Result<(), ShardFailure> {
+) -> Result<TextResult, ShardFailure> {
     let failure = |error: ControlError| match error {
         ControlError::Refused(error) if error.code != LOCK_WAIT_TIMEOUT => {
             ShardFailure::ServerError(SqlError::from_server(
@@ -73,7 +76,7 @@ pub(super) async fn run(
     };
     let mut connection = ShardDefinitions::open(shared, shard).await.map_err(failure)?.0;
     attempt_lock::check_taken(
-        &connection.query(&attempt_lock::take_sql(change)).await.map_err(failure)?,
+        &connection.query(&attempt_lock::take_sql(change.id)).await.map_err(failure)?,
     )?;
     for step in steps {
         if !is_owner() {
@@ -90,5 +93,8 @@ pub(super) async fn run(
             done => drop(done.map_err(failure)?),
         }
     }
-    Ok(())
+    if !change.is_of_program() {
+        return Ok(TextResult::default());
+    }
+    Ok(connection.query("SHOW WARNINGS").await.unwrap_or_default())
 }

@@ -72,11 +72,7 @@ impl Session {
         change: impl AsyncFnOnce(&mut Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let asked = self.note_asked(concern, sql).await?;
-        let mut done = change(self).await;
-        // Other schema changes are cluster jobs, which write to the binlog themselves.
-        if done.is_ok() && matches!(concern, AuditCategory::Routines | AuditCategory::Triggers) {
-            done = Box::pin(super::binlog::log(self, sql)).await;
-        }
+        let done = change(self).await;
         let epoch = self.exec.shared.meta.catalog().epoch;
         self.note_ended(asked, &done).await;
         Box::pin(propagation::await_proxies(&self.exec.shared, epoch)).await;

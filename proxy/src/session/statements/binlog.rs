@@ -109,10 +109,15 @@ pub(crate) async fn show_variables(
     session.exec.answer_table(&table, statement.protocol, statement.position)
 }
 
-/// Writes a statement that has changed a routine, trigger or event.
-pub(super) async fn log(session: &Session, sql: &[u8]) -> Result<(), Failure> {
+/// What the binlog gets for a statement that changes a routine, trigger or event.
+pub(super) fn of_program(session: &Session, sql: &[u8]) -> Logged {
     let user = session.current_user().to_owned();
-    let logged = Logged::Statement { sql: with_definer(sql, session.exec.mode, &user), user };
+    Logged::Statement { sql: with_definer(sql, session.exec.mode, &user), user }
+}
+
+/// Writes a statement that has changed an event. Other schema changes are jobs, which do that themselves.
+pub(super) async fn log(session: &Session, sql: &[u8]) -> Result<(), Failure> {
+    let logged = of_program(session, sql);
     let (binlog, settings) = (&session.exec.shared.binlog, of_state(&session.exec.state));
     binlog.log(identity::new_id(), &logged, &settings, Vec::new()).await.map_err(|error| {
         let reason =

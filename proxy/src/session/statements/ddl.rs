@@ -8,6 +8,7 @@ mod prepare;
 pub(crate) mod recycle;
 mod replay_safety;
 
+pub(super) mod program;
 mod view;
 
 pub(crate) mod global_index;

@@ -33,11 +33,15 @@ pub(super) async fn run(
     let mut answer = Answer::Done;
     let mut run = async |session: &mut Session| {
         answer = event::run(&mut EventHost(session), sql, context).await?;
-        Ok(())
+        Ok::<_, Failure>(())
     };
     if event::is_definition(sql, context.mode) {
         super::implicit_commit::commit_before(session, sql).await?;
-        session.run_audited(AuditCategory::Routines, sql, run).await?;
+        let change = async |session: &mut Session| {
+            run(session).await?;
+            Box::pin(super::binlog::log(session, sql)).await
+        };
+        session.run_audited(AuditCategory::Routines, sql, change).await?;
     } else {
         run(session).await?;
     }

@@ -1,18 +1,19 @@
 //! CREATE and DROP of stored functions and procedures, applied on every shard.
 
-use super::trigger;
+use super::{
+    binlog,
+    ddl::program::{self, Program},
+    trigger,
+};
 use crate::{
     cluster::{memos::announce_routine_change, schema_change::all_acknowledged},
     error::{SqlError, failure::Failure},
     session::Session,
 };
+use shardline_ddl::spec::SchemaChangeSpec;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::details::DETAILS_VERSION;
-use shardline_model::{
-    function::FunctionDependencies,
-    id::{Epoch, ShardId},
-    sql::quote_qualified,
-};
+use shardline_model::{function::FunctionDependencies, id::Epoch, sql::quote_qualified};
 use shardline_router::{
     call_dependencies,
     definer::Clauses,
@@ -39,99 +40,116 @@ impl Session {
         sql: &[u8],
     ) -> Result<(), Failure> {
         super::implicit_commit::commit_before(self, sql).await?;
-        let changed = self.change_routine(statement, sql).await;
-        // A failed statement may have replaced the routine on some shards.
+        let mut changed = Ok(false);
+        while let Ok(false) = changed {
+            changed = self.change_routine(statement, sql).await;
+        }
+        // After an error, another proxy may be completing the change.
         announce_routine_change(&self.exec.shared).await;
-        changed
+        changed.map(drop)
     }
 
+    /// Returns false if another schema change came first.
     async fn change_routine(
         &mut self,
         statement: &RoutineStatement,
         sql: &[u8],
-    ) -> Result<(), Failure> {
-        let catalog = self.exec.catalog();
-        if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
-            let what = format!(
-                "shard '{}' is joining the cluster and still receiving the schema",
-                joining.name
-            );
-            return Err(SqlError::not_supported(what, "retry after the shard has joined").into());
-        }
-        // A fixed order makes the loser of a race for one name fail on the first shard.
-        let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-        drop(catalog);
+    ) -> Result<bool, Failure> {
+        let (RoutineStatement::Create { routine, name, .. }
+        | RoutineStatement::Drop { routine, name, .. }) = statement;
+        let found = Program::read(&mut self.exec, routine.word(), name).await?;
+        let logged = Some(binlog::of_program(self, sql));
         match statement {
-            RoutineStatement::Create { routine, name, if_not_exists, or_replace, text, uses } => {
-                let text = sql.get(text.clone()).unwrap_or_default();
+            RoutineStatement::Create { if_not_exists, or_replace, text, uses, .. } => {
+                if !if_not_exists && !or_replace {
+                    found.require_absent()?;
+                }
                 let verb = if *or_replace { "CREATE OR REPLACE " } else { "CREATE " };
                 let definer = self.definer_of(Clauses::of(sql, self.exec.mode));
-                let Some(uses) = uses.as_deref() else {
-                    // Servers never run a procedure, so they can keep its true definer.
-                    let clause = definer.map(|definer| definer.clause()).unwrap_or_default();
-                    let create = [verb.as_bytes(), clause.as_bytes(), b" ", text].concat();
-                    self.create_routine_on_shards(
-                        &shards,
-                        (*routine, name),
-                        &create,
-                        *if_not_exists,
-                    )
-                    .await?;
-                    self.exec.diagnostics.remove(NO_SUCH_DEFINER);
-                    return Ok(());
-                };
-                if uses.has_side_effects() && self.exec.catalog().version < DETAILS_VERSION {
-                    let reason =
-                        "a function that writes or uses session state needs cluster version 4";
-                    return Err(SqlError::not_supported(
-                        reason,
-                        "run `shardline cluster finalize`",
-                    )
-                    .into());
+                // Servers never run a procedure, so they can keep its true definer.
+                let clause = definer
+                    .as_ref()
+                    .filter(|_| uses.is_none())
+                    .map(|it| it.clause() + " ")
+                    .unwrap_or_default();
+                let create =
+                    [verb.as_bytes(), clause.as_bytes(), sql.get(text.clone()).unwrap_or_default()]
+                        .concat();
+                let wanted = SchemaChangeSpec { logged, ..found.creation(&create) };
+                if let Some(uses) = uses.as_deref() {
+                    let uses = FunctionDependencies { definer, ..uses.clone() };
+                    let may_stay = found.exists() && !or_replace;
+                    return self.create_function((name, &found), uses, wanted, may_stay).await;
                 }
-                let mut uses = uses.clone();
-                if self.exec.catalog().version < DETAILS_VERSION {
-                    uses.variables.clear();
-                }
-                let create = [verb.as_bytes(), text].concat();
-                // A function with this name may already exist, and may remain.
-                let before = self.exec.catalog().function(&name.database, &name.table);
-                // Until the new body is on every shard, the invoker's privileges apply.
-                let stays = before.as_ref().filter(|_| !or_replace);
-                let mut both = FunctionDependencies {
-                    definer: stays.and_then(|old| old.definer.clone()),
-                    ..uses.clone()
-                };
-                both.extend(before.clone().unwrap_or_default());
-                let since = self.note_function(name, Some(&both)).await?;
-                if let Err(refusal) = self.admit_function(name, &shards, since).await {
-                    self.note_function(name, before.as_ref()).await?;
-                    return Err(refusal.into());
-                }
-                self.create_routine_on_shards(&shards, (*routine, name), &create, *if_not_exists)
-                    .await?;
-                let created = FunctionDependencies { definer, ..uses.clone() };
-                let existed = *if_not_exists && stays.is_some();
-                self.note_function(name, Some(if existed { &both } else { &created })).await?;
+                let is_applied = program::apply(&mut self.exec, wanted).await?;
+                self.exec.diagnostics.remove(NO_SUCH_DEFINER);
+                Ok(is_applied)
             }
-            RoutineStatement::Drop { routine, name, if_exists } => {
+            RoutineStatement::Drop { if_exists, .. } => {
                 let forgotten =
                     self.exec.catalog().with_function(&name.database, &name.table, None);
-                for (number, shard) in shards.into_iter().enumerate() {
-                    // Once the first shard has dropped it, finish on all the others.
-                    let condition = if *if_exists || number > 0 { "IF EXISTS " } else { "" };
-                    let drop = format!("DROP {} {condition}{}", routine.word(), full(name));
-                    self.exec.on_shard(shard, drop.as_bytes()).await?;
-                }
-                if let Some(change) = forgotten.filter(|_| *routine == Routine::Function)
+                let wanted = SchemaChangeSpec { logged, ..found.removal(*if_exists)? };
+                let is_applied = program::apply(&mut self.exec, wanted).await?;
+                if let Some(change) =
+                    forgotten.filter(|_| is_applied && *routine == Routine::Function)
                     && let Err(error) = self.exec.shared.meta.propose(change).await
                 {
                     // It may be being recreated concurrently. A stale record affects no result.
                     tracing::info!(%error, "cannot remove the catalog record of a dropped function");
                 }
+                Ok(is_applied)
             }
         }
-        Ok(())
+    }
+
+    /// Applies `wanted` while the catalog covers both the old body and the new one. With `may_stay`, the
+    /// old one remains.
+    async fn create_function(
+        &mut self,
+        (name, found): (&TableName, &Program<'_>),
+        mut uses: FunctionDependencies,
+        mut wanted: SchemaChangeSpec,
+        may_stay: bool,
+    ) -> Result<bool, Failure> {
+        if self.exec.catalog().version < DETAILS_VERSION {
+            if uses.has_side_effects() {
+                let reason = "a function that writes or uses session state needs cluster version 4";
+                return Err(
+                    SqlError::not_supported(reason, "run `shardline cluster finalize`").into()
+                );
+            }
+            uses.variables.clear();
+        }
+        // Its definer on the servers is this proxy's backend account, which is dropped with the proxy.
+        wanted.also.push(format!("ALTER FUNCTION {} SQL SECURITY INVOKER", full(name)));
+
+        let before = self.exec.catalog().function(&name.database, &name.table);
+        let old_definer = before.as_ref().and_then(|it| it.definer.clone());
+        let mut both = uses.clone();
+        both.extend(before.clone().unwrap_or_default());
+        if may_stay {
+            both.definer = old_definer;
+        } else if (found.exists() || before.is_some()) && old_definer != uses.definer {
+            // Neither body may run as the other's definer, so the invoker's privileges apply.
+            both.definer = None;
+        }
+        let since = self.note_function(name, Some(&both)).await?;
+        if let Err(refusal) = self.admit_function(name, since).await {
+            self.note_function(name, before.as_ref()).await?;
+            return Err(refusal.into());
+        }
+
+        let applied = program::apply(&mut self.exec, wanted).await;
+        if let Ok(true) = applied {
+            self.note_function(name, Some(if may_stay { &both } else { &uses })).await?;
+        } else if found.exists()
+            && Program::read(&mut self.exec, Routine::Function.word(), name)
+                .await
+                .is_ok_and(|now| now == *found)
+        {
+            self.note_function(name, before.as_ref()).await?;
+        }
+        applied
     }
 
     /// Records in the catalog what a function uses. Returns the epoch from which that applies.
@@ -163,12 +181,7 @@ impl Session {
     }
 
     /// If the function reads tables, waits for all proxies and checks that no trigger calls it.
-    async fn admit_function(
-        &self,
-        name: &TableName,
-        shards: &[ShardId],
-        since: Epoch,
-    ) -> Result<(), SqlError> {
+    async fn admit_function(&self, name: &TableName, since: Epoch) -> Result<(), SqlError> {
         if !call_dependencies::reads_tables(
             format!("{}()", full(name)).as_bytes(),
             SqlMode::default(),
@@ -185,45 +198,8 @@ impl Session {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        let shard = shards.first().ok_or_else(SqlError::no_shards)?;
-        trigger::check_calls(&self.exec.shared, *shard).await
-    }
-
-    async fn create_routine_on_shards(
-        &mut self,
-        shards: &[ShardId],
-        (routine, name): (Routine, &TableName),
-        create: &[u8],
-        may_be_there: bool,
-    ) -> Result<(), Failure> {
-        for (done, shard) in shards.iter().enumerate() {
-            let Err(failure) = self.make_routine(*shard, routine, name, create).await else {
-                continue;
-            };
-            // Do not drop a routine that may have existed before.
-            for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
-                let drop = format!("DROP {} IF EXISTS {}", routine.word(), full(name));
-                // Report the first error.
-                let _ = self.exec.on_shard(*shard, drop.as_bytes()).await;
-            }
-            return Err(failure);
-        }
-        Ok(())
-    }
-
-    async fn make_routine(
-        &mut self,
-        shard: ShardId,
-        routine: Routine,
-        name: &TableName,
-        create: &[u8],
-    ) -> Result<(), Failure> {
-        self.exec.on_shard(shard, create).await?;
-        if routine == Routine::Procedure {
-            return Ok(());
-        }
-        // The definer is this proxy's backend account, which is dropped with the proxy.
-        let invoker = format!("ALTER {} {} SQL SECURITY INVOKER", routine.word(), full(name));
-        self.exec.on_shard(shard, invoker.as_bytes()).await.map(|_| ())
+        let shard =
+            self.exec.catalog().shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
+        trigger::check_calls(&self.exec.shared, shard).await
     }
 }

@@ -1,22 +1,30 @@
 //! Trigger DDL. Every shard has each trigger, and so has the catalog, for the writes whose triggers
 //! the proxy fires. On the shards, the permanent, configured account creates them.
 
-use super::ddl::admin::record_details;
+use super::{
+    binlog,
+    ddl::{
+        admin::record_details,
+        program::{self, Program, TRIGGER, TRIGGER_EXISTS},
+    },
+};
 use crate::cluster::schema::{TextRow, name_of, texts};
 use crate::{
     cluster::{context::Shared, memos::SchemaVersion},
     error::{SqlError, failure::Failure},
     session::Session,
 };
-use shardline_meta_client::ProposeError;
+use shardline_backend::state::Names;
+use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
-    sql::{quote_identifier, quote_qualified},
+    sql::{quote_identifier, quote_string},
+    swap::{Swap, SwapStep},
 };
 use shardline_model::{
     change::Change,
-    details::{DetailsChange, Trigger},
+    details::{DETAILS_VERSION, DetailsChange, Trigger, TriggerOrder},
     version::Requires,
 };
 use shardline_router::{
@@ -27,18 +35,29 @@ use shardline_router::{
     utf8_literal,
 };
 use shardline_router::{definer::Clauses, reserved::ROW_BY_ROW, trigger::BodyTraits};
-use shardline_txn_driver::control::{ControlConnection, ControlError};
 
 /// The FROM and WHERE clauses for the triggers from before cluster version 4, or from a server.
 const UNRECORDED: &str =
     "FROM information_schema.triggers WHERE LOCATE('{mark}', action_statement) = 0";
 const RECREATE: &str =
     "drop the trigger, and create it again through Shardline at cluster version 4";
-/// The server's `lock_wait_timeout`, in seconds. The cluster's table lock keeps statements away.
-const WAIT_S: u32 = 3;
+/// ER_REFERENCED_TRG_DOES_NOT_EXIST, on MariaDB and on MySQL.
+const NO_REFERENCED_TRIGGER: [u16; 2] = [4031, 3011];
+
+/// The table that has a trigger of this name in the catalog.
+fn table_of(catalog: &Catalog, name: &TableName) -> Option<TableName> {
+    let mut tables = catalog.databases.get(&name.database)?.tables.values();
+    tables
+        .find(|table| table.triggers().iter().any(|it| it.name == name.table))
+        .map(|it| name_of(it))
+}
+
+fn record(table: &TableName, change: DetailsChange) -> Change {
+    Change::ChangeDetails(Requires, table.database.clone(), table.table.clone(), change)
+}
 
 impl Session {
-    /// Creates or drops a trigger on all shards. Creating one locks its table.
+    /// Creates or drops a trigger on all shards, or on none.
     pub(super) async fn trigger_statement(
         &mut self,
         statement: &TriggerStatement,
@@ -46,59 +65,69 @@ impl Session {
     ) -> Result<(), Failure> {
         super::implicit_commit::commit_before(self, sql).await?;
         record_details(&self.exec.shared).await?;
-        let catalog = self.exec.catalog();
-        if let Some(joining) = catalog.shards.values().find(|shard| catalog.is_joining(shard.id)) {
-            let what = format!(
-                "shard '{}' is joining the cluster and still receiving the schema",
-                joining.name
-            );
-            return Err(SqlError::not_supported(what, "retry after the shard has joined").into());
-        }
-        let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-        let (TriggerStatement::Create { name, .. } | TriggerStatement::Drop { name, .. }) =
-            statement;
-        let tables =
-            catalog.databases.get(&name.database).into_iter().flat_map(|it| it.tables.values());
-        let mut tables =
-            tables.filter(|table| table.triggers().iter().any(|it| it.name == name.table));
-        let existing = tables.next().map(|table| name_of(table));
-        let table = match statement {
-            TriggerStatement::Create { table, .. } => {
-                check(&catalog, statement, self.exec.mode)?;
-                Some(table.clone())
+        loop {
+            let table = match statement {
+                TriggerStatement::Create { table, .. } => {
+                    check(&self.exec.catalog(), statement, self.exec.mode)?;
+                    Some(table.clone())
+                }
+                TriggerStatement::Drop { name, .. } => table_of(&self.exec.catalog(), name),
+            };
+            // A dump creates triggers while it has their table locked.
+            let lock = table
+                .filter(|_| self.table_lock.is_none())
+                .map(|name| LockedTable { name, writes: true });
+            if let Some(lock) = &lock {
+                program::wait_until_free(&mut self.exec, &object(&lock.name)).await?;
+                self.lock_tables(std::slice::from_ref(lock), false, None).await?;
             }
-            TriggerStatement::Drop { .. } => existing.clone(),
-        };
-        drop(catalog);
-        // A dump creates triggers while it has their table locked.
-        let lock = table
-            .filter(|_| self.table_lock.is_none())
-            .map(|name| LockedTable { name, writes: true });
-        if let Some(lock) = &lock {
-            self.lock_tables(std::slice::from_ref(lock), false, None).await?;
-        }
-        let done = match statement {
-            TriggerStatement::Create { .. } => {
-                self.create_trigger(&shards, statement, sql, existing).await
+            let is_applied = self.change_trigger(statement, sql).await;
+            if lock.is_some() {
+                self.unlock_tables().await?;
             }
-            TriggerStatement::Drop { if_exists, .. } => {
-                self.drop_trigger(&shards, name, *if_exists, existing).await
+            if is_applied? {
+                return Ok(());
             }
-        };
-        if lock.is_some() {
-            self.unlock_tables().await?;
         }
-        done
     }
 
-    /// Creates a trigger. `existing` is the table that has a trigger of this name in the catalog.
-    async fn create_trigger(
+    /// Returns false if another schema change came first.
+    async fn change_trigger(
         &mut self,
-        shards: &[ShardId],
         statement: &TriggerStatement,
         sql: &[u8],
-        mut existing: Option<TableName>,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
+        let (TriggerStatement::Create { name, .. } | TriggerStatement::Drop { name, .. }) =
+            statement;
+        let found = Program::read(&mut self.exec, TRIGGER, name).await?;
+        let mut old = table_of(&self.exec.catalog(), name);
+        let mut wanted = match statement {
+            TriggerStatement::Create { or_replace, .. } => {
+                old.take_if(|_| found.exists() && !or_replace);
+                self.trigger_creation(statement, sql, &found).await?
+            }
+            TriggerStatement::Drop { if_exists, .. } => {
+                found.removal(*if_exists || (old.is_some() && !found.exists()))?
+            }
+        };
+        if let Some(table) = &old {
+            program::hold_table(&mut wanted, &self.exec.catalog(), table);
+            wanted.changes.insert(0, record(table, DetailsChange::DropTrigger(name.table.clone())));
+        }
+        if wanted.swap.is_some() && self.exec.catalog().version < DETAILS_VERSION {
+            return self.create_trigger_without_steps(wanted, name).await;
+        }
+        wanted.logged = Some(binlog::of_program(self, sql));
+        program::apply(&mut self.exec, wanted).await
+    }
+
+    /// The change for a CREATE TRIGGER. It has steps, since those run as the configured account.
+    async fn trigger_creation(
+        &mut self,
+        statement: &TriggerStatement,
+        sql: &[u8],
+        found: &Program<'_>,
+    ) -> Result<SchemaChangeSpec, Failure> {
         let TriggerStatement::Create {
             name,
             table,
@@ -111,91 +140,90 @@ impl Session {
             ..
         } = statement
         else {
-            return Ok(());
+            return Err(SqlError::internal("not a CREATE TRIGGER").into());
         };
-        let is_recorded = self.exec.catalog().has_all_details();
-        let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
-        let create = format!(
-            "CREATE TRIGGER {condition}{} {event} {}",
-            quote_identifier(&name.table),
-            wrap_body(body, is_recorded)
-        );
-        let settings = self.cell(b"SELECT @@sql_mode").await?.value.unwrap_or_default();
+        if !if_not_exists && !or_replace {
+            found.require_absent()?;
+        }
+        let mode = self.cell(b"SELECT @@sql_mode").await?.value.unwrap_or_default();
         let trigger = Trigger {
             name: name.table.clone(),
             is_before: timing.0,
             event: timing.1,
             body: body.clone(),
-            sql_mode: String::from_utf8_lossy(&settings).into_owned(),
+            sql_mode: String::from_utf8_lossy(&mode).into_owned(),
             collation: self.trigger_collation().to_owned(),
             definer: self
                 .definer_of(Clauses::of(sql, self.exec.mode))
                 .and_then(|it| it.runs_as().map(str::to_owned)),
         };
-        if *or_replace {
-            // A server checks the definition before it finds that the name is taken.
-            const ER_TRG_ALREADY_EXISTS: u16 = 1359;
-            if existing.is_some()
-                && let Err(failure) = self.make_trigger(&shards[..1], name, &create, true).await
-                && !matches!(&failure, Failure::Sql(error) if error.number == ER_TRG_ALREADY_EXISTS)
-            {
-                return Err(failure);
+        let (catalog, is_mariadb) = (self.exec.catalog(), self.exec.mode.is_mariadb());
+        let is_recorded = catalog.has_all_details();
+        let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
+        let mut create = format!(
+            "CREATE TRIGGER {condition}{} {event} {}",
+            quote_identifier(&name.table),
+            wrap_body(body, is_recorded)
+        );
+        let settings = format!(
+            "SET NAMES utf8mb4 COLLATE {}, sql_mode = {}",
+            trigger.collation,
+            quote_string(&trigger.sql_mode)
+        );
+        let mut forward = Vec::from(
+            [format!("USE {}", quote_identifier(&name.database)), settings].map(SwapStep::new),
+        );
+        if *or_replace && found.exists() {
+            check_order(&catalog, table, &trigger, order.as_ref(), is_mariadb)?;
+            if is_mariadb && table_of(&catalog, name).is_none_or(|it| it == *table) {
+                create.insert_str("CREATE".len(), " OR REPLACE");
+            } else {
+                // A server checks the definition before it finds that the name is taken.
+                forward.push(SwapStep { sql: create.clone(), tolerated: vec![TRIGGER_EXISTS] });
+                forward.push(SwapStep::new(found.drop_sql(true)));
             }
-            self.drop_trigger(shards, name, true, existing.take()).await?;
-            self.exec.diagnostics.clear();
         }
-        let unrecorded = unrecorded(&self.exec.shared, shards[0], &[table]).await?;
-        let is_new = is_recorded
-            && existing.is_none()
-            && unrecorded.iter().all(|(other, _)| *other != name.table);
-        // No shard may fire a trigger that the proxies do not know.
-        if is_new {
-            self.record_trigger(table, DetailsChange::AddTrigger(Box::new(trigger), order.clone()))
-                .await?;
+
+        let mut wanted = found.creation(create.as_bytes());
+        forward.push(SwapStep::new(create));
+        wanted.swap = Some(Swap { forward, back: wanted.back.iter().map(SwapStep::new).collect() });
+        program::hold_table(&mut wanted, &catalog, table);
+        if is_recorded && (*or_replace || !found.exists()) {
+            wanted
+                .changes
+                .push(record(table, DetailsChange::AddTrigger(Box::new(trigger), order.clone())));
         }
-        let made = self.make_trigger(shards, name, &create, *if_not_exists).await;
-        if is_new && made.is_err() {
-            self.record_trigger(table, DetailsChange::DropTrigger(name.table.clone())).await?;
-        }
-        made
+        Ok(wanted)
     }
 
-    async fn drop_trigger(
+    /// Before cluster version 4, a schema change stores only a statement and its session's settings.
+    async fn create_trigger_without_steps(
         &mut self,
-        shards: &[ShardId],
+        mut wanted: SchemaChangeSpec,
         name: &TableName,
-        if_exists: bool,
-        table: Option<TableName>,
-    ) -> Result<(), Failure> {
-        let full = quote_qualified(&name.database, &name.table);
-        for (number, shard) in shards.iter().enumerate() {
-            // Once it is known to exist, finish on all shards.
-            let condition =
-                if if_exists || number > 0 || table.is_some() { "IF EXISTS " } else { "" };
-            self.exec
-                .on_shard(*shard, format!("DROP TRIGGER {condition}{full}").as_bytes())
-                .await?;
-        }
-        match table {
-            Some(table) => Ok(self
-                .record_trigger(&table, DetailsChange::DropTrigger(name.table.clone()))
-                .await?),
-            None => Ok(()),
-        }
-    }
+    ) -> Result<bool, Failure> {
+        let shard =
+            self.exec.catalog().shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
+        let account = query(&self.exec.shared, shard, "SELECT CURRENT_USER()")
+            .await?
+            .concat()
+            .pop()
+            .flatten()
+            .unwrap_or_default();
+        let (user, host) = account.rsplit_once('@').unwrap_or_default();
+        let definer =
+            format!("DEFINER = {}@{} {TRIGGER}", quote_identifier(user), quote_identifier(host));
+        wanted.forward =
+            String::from_utf8_lossy(&wanted.forward).replacen(TRIGGER, &definer, 1).into_bytes();
+        wanted.swap = None;
 
-    async fn record_trigger(
-        &self,
-        table: &TableName,
-        change: DetailsChange,
-    ) -> Result<(), SqlError> {
-        let change =
-            Change::ChangeDetails(Requires, table.database.clone(), table.table.clone(), change);
-        match self.exec.shared.meta.propose(change).await {
-            Ok(_) => Ok(()),
-            Err(ProposeError::Rejected(why)) => Err(SqlError::invalid_sharding(why.to_string())),
-            Err(error) => Err(SqlError::metadata_unavailable("the trigger", &error.to_string())),
-        }
+        let names = Names::new("utf8mb4", Some("utf8mb4"), self.trigger_collation());
+        let own = self.exec.state.clone();
+        self.exec.state.set_names(names.unwrap_or_else(|_| Names::utf8mb4()));
+        self.exec.state.set_database(Some(&name.database));
+        let applied = program::apply(&mut self.exec, wanted).await;
+        self.exec.state = own;
+        applied
     }
 
     fn trigger_collation(&self) -> &str {
@@ -203,80 +231,36 @@ impl Session {
             .filter(|it| it.starts_with("utf8mb4_"))
             .unwrap_or("utf8mb4_general_ci")
     }
+}
 
-    async fn make_trigger(
-        &mut self,
-        shards: &[ShardId],
-        name: &TableName,
-        create: &str,
-        may_be_there: bool,
-    ) -> Result<(), Failure> {
-        for (done, shard) in shards.iter().enumerate() {
-            let error = match self.make_trigger_on(*shard, name, create).await {
-                Err(error) => error,
-                Ok(notes) => {
-                    // All shards return the same notes.
-                    for (number, text) in notes.into_iter().filter(|_| done == 0) {
-                        self.exec.push_note(number, text);
-                    }
-                    continue;
-                }
-            };
-            // Do not drop a trigger that may have existed before.
-            for shard in shards.iter().take(if may_be_there { 0 } else { done }) {
-                let full = quote_qualified(&name.database, &name.table);
-                // Report the first error.
-                let _ = self
-                    .exec
-                    .on_shard(*shard, format!("DROP TRIGGER IF EXISTS {full}").as_bytes())
-                    .await;
-            }
-            return Err(match error {
-                ControlError::Refused(error) => {
-                    let message = error.message.to_vec();
-                    SqlError::from_server(error.code, error.sql_state, message).into()
-                }
-                ControlError::Unreachable(reason) | ControlError::Lost(reason) => {
-                    SqlError::shard_unreachable(&self.exec.shard_name(*shard), &reason).into()
-                }
-            });
-        }
-        Ok(())
+/// Checks FOLLOWS or PRECEDES of a replacement, which a server may do only after the old trigger is gone.
+fn check_order(
+    catalog: &Catalog,
+    table: &TableName,
+    new: &Trigger,
+    order: Option<&TriggerOrder>,
+    is_mariadb: bool,
+) -> Result<(), SqlError> {
+    let Some(TriggerOrder::Follows(other) | TriggerOrder::Precedes(other)) = order else {
+        return Ok(());
+    };
+    let all =
+        catalog.table(&table.database, &table.table).map(|it| it.triggers()).unwrap_or_default();
+    let is_it = |it: &Trigger| {
+        it.name != new.name
+            && (&it.name, it.is_before, it.event) == (other, new.is_before, new.event)
+    };
+    if all.is_empty() || all.iter().any(is_it) {
+        return Ok(());
     }
-
-    async fn make_trigger_on(
-        &self,
-        shard: ShardId,
-        name: &TableName,
-        create: &str,
-    ) -> Result<Vec<(u16, String)>, ControlError> {
-        let control = &self.exec.shared.distributed.control;
-        // Use a throwaway connection: these settings are only for the trigger, which keeps them.
-        let mut connection: ControlConnection = control.new_connection(shard).await?;
-        let mode = self
-            .exec
-            .state
-            .variable("sql_mode")
-            .map_or(shardline_model::session_defaults::default_of("sql_mode"), |mode| {
-                mode.as_str()
-            });
-        let settings = format!(
-            "SET NAMES utf8mb4 COLLATE {}, sql_mode = {mode}, lock_wait_timeout = {WAIT_S}",
-            self.trigger_collation(),
-        );
-        connection.query(&settings).await?;
-        connection.query(&format!("USE {}", quote_identifier(&name.database))).await?;
-        connection.query(create).await?;
-        let told = connection.query("SHOW WARNINGS").await?.rows.into_iter();
-        let text = |value: Option<bytes::Bytes>| {
-            value.map_or_else(String::new, |text| String::from_utf8_lossy(&text).into_owned())
-        };
-        let notes = told.filter_map(|mut row| {
-            let (message, number) = (text(row.pop()?), text(row.pop()?));
-            Some((number.parse().ok()?, message))
-        });
-        Ok(notes.collect())
-    }
+    let text = format!(
+        "Referenced trigger '{other}' for the given action time and event type does not exist"
+    );
+    Err(SqlError::from_server(
+        NO_REFERENCED_TRIGGER[usize::from(!is_mariadb)],
+        *b"HY000",
+        text.into_bytes(),
+    ))
 }
 
 /// Restores the trigger bodies as written, in SHOW TRIGGERS and SHOW CREATE TRIGGER.
