@@ -234,6 +234,11 @@ pub(crate) fn uses(pieces: &Pieces<'_>, database: &str) -> FunctionDependencies 
     }
 }
 
+/// The functions that a statement may call, also through other functions and views.
+pub(crate) fn all_calls(pieces: &Pieces<'_>, database: &str, catalog: &Catalog) -> BTreeSet<Name> {
+    collect_transitive(uses(pieces, database), catalog).uses.calls
+}
+
 /// Whether `sql` may call a stored function that reads tables.
 pub fn reads_tables(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
     catalog.has_functions()

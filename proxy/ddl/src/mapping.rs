@@ -147,6 +147,14 @@ fn check_attachments(
             return Err(format!("it changes a column or index of foreign key '{name}'"));
         }
     }
+    for trigger in old.table.triggers() {
+        if let Some(column) =
+            shardline_syntax::trigger::missing_columns(&trigger.body, &trigger.sql_mode, old.shown)
+                .first()
+        {
+            return Err(format!("trigger '{}' names the missing column '{column}'", trigger.name));
+        }
+    }
     for column in &old.table.columns {
         let is_gone = successor(&column.name).is_none_or(|(from, to)| from.name != to.name);
         let name = column.name.to_lowercase();

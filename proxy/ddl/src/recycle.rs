@@ -12,13 +12,13 @@ use shardline_model::{
     global_index::GlobalIndex,
     recycle::{RECYCLED_MAX, RecycleChange, RecycledTable},
     schema::ApplyDetection,
-    sql::quote_qualified,
+    sql::{quote_identifier, quote_qualified},
     swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep},
     version::Requires,
 };
 use shardline_router::plan::TableName;
-use shardline_syntax::ddl::ShownTable;
-use std::sync::Arc;
+use shardline_syntax::{ddl::ShownTable, trigger::missing_columns};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// What the servers have of a table.
 #[derive(Debug)]
@@ -27,6 +27,35 @@ pub struct StoredTable {
     pub definition: String,
     /// Its constraints and triggers.
     pub attachments: Attachments,
+}
+
+/// ER_DUP_FIELDNAME.
+const COLUMN_EXISTS: u16 = 1060;
+
+/// Like [`Attachments::around`]. A column that a trigger names, and that the table has lost, gets a
+/// stand-in while the triggers are created.
+fn around(
+    before: &Attachments,
+    mut between: Vec<SwapStep>,
+    after: &Attachments,
+    (table, definition): (&str, &str),
+) -> Vec<SwapStep> {
+    let shown = ShownTable::parse(definition);
+    let missing =
+        after.triggers.iter().flat_map(|it| missing_columns(&it.create, &it.sql_mode, &shown));
+    let missing = BTreeSet::from_iter(missing.map(|name| quote_identifier(&name)));
+    between.extend(missing.iter().map(|name| SwapStep {
+        sql: format!("ALTER TABLE {table} ADD {name} TINYINT"),
+        tolerated: vec![COLUMN_EXISTS],
+    }));
+    let mut steps = before.around(between, after);
+    for name in missing {
+        steps.extend([
+            SwapStep::settings(),
+            SwapStep::new(format!("ALTER TABLE {table} DROP {name}")),
+        ]);
+    }
+    steps
 }
 
 /// Whether the bin is enabled and has room.
@@ -74,8 +103,8 @@ pub fn keep_rows(
             Attachments { referencing, ..Attachments::default() },
         )
     };
-    let (forward, back) =
-        (attachments.around(forward, &left), attachments.around(back, &attachments));
+    let forward = around(&attachments, forward, &left, (&name, &definition));
+    let back = around(&attachments, back, &attachments, (&name, &definition));
     wanted.swap = Some(Swap { forward, back });
     wanted.back = Some("DO 0".to_owned());
     wanted.tables.extend(catalog.children_of(table).iter().map(|(child, _)| child.id));
@@ -126,7 +155,12 @@ pub fn restore(
     let (full, bin) = (spec::full_name(&target), entry.sql_name());
     // A shard that was added after the drop gets an empty table.
     let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {full} {}", entry.definition));
-    let forward = own.around(vec![SwapStep::rename(&[(&bin, &full)]), create], &own);
+    let forward = around(
+        &own,
+        vec![SwapStep::rename(&[(&bin, &full)]), create],
+        &own,
+        (&full, &entry.definition),
+    );
     let back = own.around(vec![SwapStep::rename(&[(&full, &bin)])], &Attachments::default());
     let change = Change::Recycle(Requires, RecycleChange::Restore(entry.id, name.to_owned()));
     let mut trial = catalog.clone();

@@ -48,6 +48,8 @@ pub struct SchemaChangeSpec {
     pub checks: Vec<RowCheck>,
     /// A table that was empty, and must still be so once the change has locked it.
     pub assumes_empty: Option<TableId>,
+    /// A statement without effect, which waits for the transactions that use a changed function.
+    pub drain: Option<String>,
     /// Steps that run instead of `forward` and `back`.
     pub swap: Option<Swap>,
     /// The shadow table that is filled instead of running `forward`.
@@ -167,6 +169,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         is_unchecked: false,
         checks: Vec::new(),
         assumes_empty: None,
+        drain: None,
         swap: None,
         shadow: None,
         blocks_writes: None,

@@ -60,6 +60,15 @@ pub(crate) struct SchemaChangeHandle {
     pub(crate) control: Arc<JobControl>,
 }
 
+/// What a change checks before it runs. It is not stored, because a takeover cancels a waiting change.
+#[derive(Default)]
+pub(crate) struct Preconditions {
+    /// A table that must be empty.
+    pub(crate) assumes_empty: Option<TableId>,
+    /// A statement that must get its metadata lock on every shard.
+    pub(crate) drain: Option<String>,
+}
+
 impl SchemaChanges {
     pub(crate) fn new() -> Self {
         Self {
@@ -83,7 +92,7 @@ pub(crate) fn begin(
     id: MoveId,
     me: Incarnation,
     deadline: Instant,
-    assumes_empty: Option<TableId>,
+    preconditions: Preconditions,
 ) -> SchemaChangeHandle {
     let (told, ended) = oneshot::channel();
     let Some(job) = shared.schema_changes.running.start(id) else {
@@ -92,7 +101,7 @@ pub(crate) fn begin(
     let control = job.control.clone();
     let mut driver =
         SchemaChangeDriver::new(shared.clone(), (id, me), Some((deadline, control.clone())));
-    driver.assumes_empty = assumes_empty;
+    driver.preconditions = preconditions;
     spawn(shared, job, driver, told);
     SchemaChangeHandle { ended, control }
 }

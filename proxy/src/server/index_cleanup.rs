@@ -48,7 +48,13 @@ async fn drop_left(shared: &Arc<Shared>, index: &GlobalIndex, me: Incarnation) {
         && let Some(id) = applied.first_move
     {
         tracing::info!(index = index.name, "dropping a global index whose backfill was abandoned");
-        crate::cluster::schema_change::begin(shared, id, me, Instant::now() + DROP_MAX, None);
+        crate::cluster::schema_change::begin(
+            shared,
+            id,
+            me,
+            Instant::now() + DROP_MAX,
+            Default::default(),
+        );
     }
 }
 

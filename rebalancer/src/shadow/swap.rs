@@ -11,11 +11,11 @@ use crate::{
 use shardline_binlog::Family;
 use shardline_model::{
     catalog::Catalog,
-    swap::{Attachments, Constraint, DefinitionSource, SwapStep},
+    swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition},
 };
 use shardline_mysql::connection::text;
 use shardline_repair::schema_log;
-use shardline_syntax::ddl::ShownTable;
+use shardline_syntax::{ddl::ShownTable, trigger::missing_columns};
 use std::time::Duration;
 
 const WHAT: &str = "swapping the tables";
@@ -44,14 +44,30 @@ impl DefinitionSource for Session {
 }
 
 impl ShardLink {
-    /// Reads the foreign keys and triggers that must stay with the table's name.
+    /// Reads the foreign keys and triggers that must stay with the table's name. Fails if a
+    /// trigger, which may be newer than the job, does not fit the table that `direction` puts in place.
     pub(crate) async fn attachments(
         &mut self,
         catalog: &Catalog,
+        direction: Direction,
     ) -> Result<Attachments, MoveError> {
         let mut session = self.take_session().await?;
         let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
         let found = Attachments::read(&mut session, catalog, table).await?;
+        if !found.triggers.is_empty() {
+            let show = format!("SHOW CREATE TABLE {}", self.job.versions(direction).0);
+            let incoming = session.one(WHAT, &show).await?.text(1).unwrap_or_default();
+            let incoming = ShownTable::parse(&incoming);
+            for TriggerDefinition { name, create, sql_mode, .. } in &found.triggers {
+                let Some(column) = missing_columns(create, sql_mode, &incoming).pop_first() else {
+                    continue;
+                };
+                let reason = format!(
+                    "trigger '{name}' names column '{column}', which the table would lose; drop the trigger and resume the job"
+                );
+                return Err(MoveError::Row { table: table.name.clone(), reason });
+            }
+        }
         self.session = Some(session);
         Ok(found)
     }

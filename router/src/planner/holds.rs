@@ -6,6 +6,7 @@ use super::{
     unparsed,
 };
 use crate::{
+    call_dependencies::all_calls,
     plan::{Plan, Single, Target},
     planner::{
         Context,
@@ -22,6 +23,7 @@ use shardline_model::{
     catalog::Catalog,
     id::{Epoch, GroupId, MoveId, ShardId, TableId},
     moves::UnitMove,
+    schema::SchemaObject,
     table_lock::LockMode,
 };
 use smallvec::SmallVec;
@@ -100,12 +102,19 @@ impl Holds {
     }
 
     /// A shard runs triggers and cascades by itself, so their tables must hold the statement too.
+    /// So must the functions that are being replaced or dropped.
     fn find_indirect(&mut self, context: &Context<'_>) {
         let catalog = context.catalog;
         if catalog.table_locks.is_empty() && !catalog.schema_changes.values().any(|it| it.holds()) {
             return;
         }
-        let IndirectTables { read, written } = IndirectTables::of(context);
+        let IndirectTables { read, written, mut calls } = IndirectTables::of(context);
+        calls.extend(all_calls(context.pieces, context.view.database.unwrap_or_default(), catalog));
+        for (database, name) in &calls {
+            let change = catalog.schema_change_of(&SchemaObject::program(database, name));
+            self.held_tables
+                .extend(change.filter(|it| it.is_of_program() && it.holds()).map(|it| it.id));
+        }
         for id in read.union(&written) {
             self.held_tables.extend(catalog.schema_hold_of(*id).map(|one| one.id));
             let mut modes = catalog.table_locks.values().filter_map(|lock| lock.tables.get(id));

@@ -1,7 +1,10 @@
 //! The tables that a write uses without naming them: through triggers and referential actions.
 
 use super::{Context, unparsed};
-use crate::{privileges::required_privileges, trigger::BodyTraits};
+use crate::{
+    call_dependencies::all_calls, parse::Pieces, privileges::required_privileges,
+    trigger::BodyTraits,
+};
 use shardline_model::{catalog::Table, details::ReferentialAction, id::TableId};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,6 +13,8 @@ use std::{collections::BTreeSet, sync::Arc};
 pub(super) struct IndirectTables {
     pub(super) read: BTreeSet<TableId>,
     pub(super) written: BTreeSet<TableId>,
+    /// The functions that the triggers may call, as (database, name).
+    pub(super) calls: BTreeSet<(String, String)>,
 }
 
 /// Returns the named tables that a statement may modify.
@@ -36,6 +41,9 @@ impl IndirectTables {
                 let mode = context.view.sql_mode;
                 let mode = mode.changed_to(&trigger.sql_mode).unwrap_or(mode);
                 let body = BodyTraits::of(&trigger.body, mode, &table.database, catalog);
+                if let Ok(pieces) = Pieces::of(trigger.body.as_bytes(), mode) {
+                    found.calls.extend(all_calls(&pieces, &table.database, catalog));
+                }
                 found.read.extend(body.tables.iter().map(|it| it.id));
                 written.extend(body.tables.into_iter().filter(|_| body.writes));
             }

@@ -3,4 +3,5 @@
 pub mod cursor;
 pub mod ddl;
 pub mod dialect;
+pub mod trigger;
 pub mod walk;

@@ -1,7 +1,8 @@
 //! A change of a trigger or a routine reaches all shards or none.
 
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
-use shardline_tests::{Cluster, ClusterConfig, sql, timing::HANG, wait};
+use shardline_tests::{Cluster, ClusterConfig, UpCluster, sql, timing::HANG, wait};
 
 const TRIGGER: &str = "TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW";
 const FUNCTION: &str = "FUNCTION d.f(x INT) RETURNS INT DETERMINISTIC";
@@ -40,9 +41,18 @@ async fn a_failed_replacement_keeps_the_old_program() -> Result<()> {
     {
         sql::error_of(&mut client, &format!("CREATE OR REPLACE {TRIGGER} {rest}")).await?;
     }
+    sql::run(&mut client, &["CREATE TABLE d.u (n INT)"]).await?;
+    let elsewhere = "CREATE OR REPLACE TRIGGER d.g BEFORE INSERT ON d.u FOR EACH ROW SET NEW.n = 2";
+    ensure!(sql::error_of(&mut client, elsewhere).await? == 1360);
     sql::error_of(&mut client, &format!("CREATE OR REPLACE {FUNCTION} BEGIN END")).await?;
     ensure!(cluster.catalog().await?.function("d", "f").is_some_and(|it| it.definer.is_some()));
     assert_effects(&cluster, ["1", "1"]).await?;
+
+    let mut caller = cluster.connect(0).await?;
+    sql::run(&mut caller, &["BEGIN", "UPDATE d.t SET n = d.f(id) WHERE id = 2"]).await?;
+    sql::run(&mut client, &["SET lock_wait_timeout = 1"]).await?;
+    ensure!(sql::error_of(&mut client, "DROP FUNCTION d.f").await? == 1205);
+    sql::run(&mut caller, &["UPDATE d.t SET n = d.f(id)", "COMMIT"]).await?;
 
     cluster.shards[1].kill().await?;
     for statement in [
@@ -57,8 +67,60 @@ async fn a_failed_replacement_keeps_the_old_program() -> Result<()> {
         .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_with_a_missing_column_survives_the_recycle_bin() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+    let mut client = cluster.connect().await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+        "CREATE TRIGGER d.g BEFORE UPDATE ON d.t FOR EACH ROW SET NEW.n = 7",
+        "INSERT INTO d.t VALUES (1, 1)",
+        "ALTER TABLE d.t CHANGE n m INT",
+        "TRUNCATE d.t",
+        "INSERT INTO d.t VALUES (2, 2)",
+        "DROP TABLE d.t",
+    ];
+    sql::run(&mut client, &statements).await?;
+    ends_with(&cluster, 0, &["table", "undrop", "d.t"]).await?;
+    ensure!(sql::error_of(&mut client, "ALTER TABLE d.t MODIFY m BIGINT ASYNC").await? == 1846);
+    sql::run(&mut client, &["ALTER TABLE d.t CHANGE m n INT", "UPDATE d.t SET n = 0"]).await?;
+    ensure!(sql::rows(&mut client, "SELECT * FROM d.t").await? == [["2", "7"]]);
+    Ok(())
+}
+
 mod slow {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_statement_calls_one_version_of_a_function() -> Result<()> {
+        let cluster = start().await?;
+        let (mut client, mut caller) = (cluster.connect(0).await?, cluster.connect(0).await?);
+        let setup = [
+            "INSERT INTO d.t VALUES (1, 0), (2, 0)",
+            "CREATE TRIGGER d.h BEFORE UPDATE ON d.t FOR EACH ROW SET NEW.n = f(1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let verb = match sql::value(&mut client, "SELECT VERSION()").await?.contains("MariaDB") {
+            true => "CREATE OR REPLACE",
+            false => "DROP FUNCTION d.f; CREATE",
+        };
+        let changes = Vec::from_iter((2..40).map(|it| format!("{verb} {FUNCTION} RETURN {it}")));
+        let changed = tokio::spawn(async move { sql::run(&mut client, &changes).await });
+        while !changed.is_finished() {
+            for query in ["SELECT d.f(id) FROM d.t", "UPDATE d.t SET n = 0", "SELECT n FROM d.t"] {
+                match sql::rows(&mut caller, query).await {
+                    Ok(rows) => ensure!(rows.first() == rows.last(), "{query}: {rows:?}"),
+                    Err(error) => ensure!(
+                        verb.starts_with("DROP") && format!("{error:#}").contains("1305"),
+                        error
+                    ),
+                }
+            }
+        }
+        changed.await?
+    }
 
     /// Runs a statement in a proxy that crashes at a fault point, and waits for its successor.
     async fn interrupt(cluster: &mut Cluster, point: &str, statement: &str) -> Result<()> {

@@ -4,7 +4,7 @@
 mod waiting;
 
 use super::{
-    SchemaChangeResult,
+    Preconditions, SchemaChangeResult,
     applied::Attempts,
     attempt_lock, backfill, compare, log,
     name_exchange::NameExchange,
@@ -20,7 +20,7 @@ use shardline_meta_client::{ProposeError, RejectionKind, job::JobControl};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeResult},
-    id::{Epoch, Incarnation, MoveId, ShardId, TableId},
+    id::{Epoch, Incarnation, MoveId, ShardId},
     moves::DesiredState,
     schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaStage},
 };
@@ -62,8 +62,7 @@ pub(super) struct SchemaChangeDriver {
     has_attempted: bool,
     /// Whether an earlier attempt, of any driver, may have sent statements.
     is_retry: bool,
-    /// A table that must be empty. It is not stored, because a takeover cancels a waiting change.
-    pub(super) assumes_empty: Option<TableId>,
+    pub(super) preconditions: Preconditions,
     /// The owner before a takeover.
     pub(super) predecessor: Option<Incarnation>,
     /// Whether every shard has recorded that the change begins.
@@ -104,7 +103,7 @@ impl SchemaChangeDriver {
             touched: false,
             has_attempted: false,
             is_retry: false,
-            assumes_empty: None,
+            preconditions: Preconditions::default(),
             predecessor: None,
             is_logged: false,
             filled: false,

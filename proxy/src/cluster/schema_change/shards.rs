@@ -23,7 +23,7 @@ use shardline_txn_driver::control::{Control, ControlConnection, ControlError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Limits the wait for a table lock to 1 s; the setting takes whole seconds.
-const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
+pub(super) const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
 const TABLE_NOT_LOCKED: u16 = 1100;
 const NO_SUCH_TABLE: u16 = 1146;

@@ -175,8 +175,11 @@ impl Session {
         );
         if *or_replace && found.exists() {
             check_order(&catalog, table, &trigger, order.as_ref(), is_mariadb)?;
-            if is_mariadb && table_of(&catalog, name).is_none_or(|it| it == *table) {
+            if is_mariadb {
                 create.insert_str("CREATE".len(), " OR REPLACE");
+            } else if table_of(&catalog, name).as_ref() != Some(table) {
+                // As on MariaDB. The account may have no privileges on the other table.
+                return Err(found.missing_error().into());
             } else {
                 // A server checks the definition before it finds that the name is taken.
                 forward.push(SwapStep { sql: create.clone(), tolerated: vec![TRIGGER_EXISTS] });

@@ -52,7 +52,8 @@ impl ShadowRun {
         direction: Direction,
     ) -> Result<(), ShardError> {
         let catalog = Catalog::clone(&self.driver.meta.catalog());
-        let attachments = self.links[0].attachments(&catalog).await.map_err(|error| (0, error))?;
+        let attachments =
+            self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
         let attachments = Arc::new(attachments);
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();

@@ -45,9 +45,9 @@ impl SchemaChangeDriver {
             self.at_rest = None;
             return DriverAction::Pause;
         }
-        let locked = match change.tables.is_empty() || change.online {
-            true => Ok((change.since, self.locked(&BTreeSet::new()).await)),
-            false => self.lock(change).await,
+        let locked = match self.holds_statements(change) {
+            false => Ok((change.since, self.locked(&BTreeSet::new()).await)),
+            true => self.lock(change).await,
         };
         let (since, locks) = match locked {
             Ok((since, Ok(locks))) => (since, locks),
@@ -68,6 +68,24 @@ impl SchemaChangeDriver {
         DriverAction::Look
     }
 
+    fn holds_statements(&self, change: &SchemaChange) -> bool {
+        !change.online && (!change.tables.is_empty() || self.preconditions.drain.is_some())
+    }
+
+    async fn drain(&self) -> Result<(), String> {
+        let Some(sql) = &self.preconditions.drain else { return Ok(()) };
+        let shards = shards::open_shards(&self.shared.meta.catalog());
+        let drains = shards.into_iter().map(|shard| async move {
+            let mut connection = self.shared.distributed.control.connection(shard).await?;
+            connection.query(shards::LOCK_WAIT).await?;
+            connection.query(sql).await
+        });
+        // The change itself reports any other error.
+        let mut errors =
+            futures_util::future::join_all(drains).await.into_iter().filter_map(Result::err);
+        errors.find(log::is_transient).map_or(Ok(()), |error| Err(error.to_string()))
+    }
+
     async fn is_settled(&self, change: &SchemaChange) -> bool {
         let shards = shards::open_shards(&self.shared.meta.catalog());
         in_doubt::are_resolved(&self.shared, &change.tables, shards).await
@@ -80,6 +98,7 @@ impl SchemaChangeDriver {
     ) -> Result<(Epoch, Result<Locks, String>), String> {
         let since = self.change(change.since, SchemaStage::Locking).await?;
         self.await_acknowledgments(since).await?;
+        self.drain().await?;
         Ok((since, self.locked(&change.tables).await))
     }
 
@@ -112,8 +131,12 @@ impl SchemaChangeDriver {
             Err(error) => Err(error.to_string()),
         };
         let followed = match begun {
-            Ok(since) if !change.tables.is_empty() && !change.online => {
-                self.await_acknowledgments(since).await
+            Ok(since) if self.holds_statements(change) => {
+                match self.await_acknowledgments(since).await {
+                    // A function's lock cannot be kept, so an open transaction may have taken it again.
+                    Ok(()) => self.drain().await,
+                    late => late,
+                }
             }
             Ok(_) => Ok(()),
             Err(why) => Err(why),
@@ -137,7 +160,7 @@ impl SchemaChangeDriver {
         if !self.is_settled(change).await {
             return Err("a distributed transaction is in doubt".to_owned());
         }
-        let Some(table) = self.assumes_empty else { return Ok(()) };
+        let Some(table) = self.preconditions.assumes_empty else { return Ok(()) };
         let checked = row_probe::recheck(&self.shared, locks, table).await;
         self.error = checked.map_err(|error| error.to_string())?;
         self.error.as_ref().map_or(Ok(()), |error| Err(error.message_text()))

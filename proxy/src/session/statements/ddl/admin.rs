@@ -80,7 +80,7 @@ pub(super) async fn make(
                 let id = id.ok_or_else(|| {
                     SqlError::internal("the schema change was not assigned an id")
                 })?;
-                let asked = schema_change::begin(shared, id, me, deadline, None);
+                let asked = schema_change::begin(shared, id, me, deadline, Default::default());
                 drop(proposing);
                 let ended = asked.ended.await;
                 let epoch = shared.meta.catalog().epoch;

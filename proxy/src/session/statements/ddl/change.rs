@@ -385,6 +385,7 @@ pub(super) async fn apply_prerequisite(
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
     let (objects, assumes_empty) = (wanted.objects.clone(), wanted.assumes_empty);
+    let preconditions = schema_change::Preconditions { assumes_empty, drain: wanted.drain.clone() };
     let new = wanted.asked_by(me, of_state(&exec.state), &exec.catalog());
     let wish = new.work.shadow.as_ref().map(|shadow| shadow.wish);
     let proposing = exec.shared.schema_changes.proposing();
@@ -428,7 +429,7 @@ pub(super) async fn apply_prerequisite(
     let shared = exec.shared.clone();
     let deadline = deadline.min(Instant::now() + HOLD_MAX);
     let SchemaChangeHandle { ended, control } =
-        schema_change::begin(&shared, id, me, deadline, assumes_empty);
+        schema_change::begin(&shared, id, me, deadline, preconditions);
     drop(proposing);
     let ended = job_wait::await_outcome(exec, ended, async { control.cancel() }).await?;
     let shutdown = "the shutdown of this proxy (check the progress with SHOW JOBS)";

@@ -74,7 +74,7 @@ impl<'a> Program<'a> {
         SqlError::from_server(number, *state, text.into_bytes())
     }
 
-    fn missing_error(&self) -> SqlError {
+    pub(crate) fn missing_error(&self) -> SqlError {
         let (kind, TableName { database, table: name }) = (self.kind, self.name);
         let (number, state, text) = match kind {
             TRIGGER => (NO_SUCH_TRIGGER, b"HY000", "Trigger does not exist".to_owned()),
@@ -85,7 +85,10 @@ impl<'a> Program<'a> {
 
     fn change(&self, verb: &str, sql: &[u8], repeated: &SqlError) -> SchemaChangeSpec {
         let object = SchemaObject::program(&self.name.database, &self.name.table);
+        let has_callers = self.kind == "FUNCTION" && self.exists();
         SchemaChangeSpec {
+            online: !has_callers,
+            drain: has_callers.then(|| format!("ALTER FUNCTION {}", full_name(self.name))),
             // Not every reader of the job list may see a body.
             summary: Some(format!("{verb} {} {}", self.kind, full_name(self.name))),
             told: ApplyDetection::Again(vec![repeated.number]),
@@ -133,6 +136,7 @@ pub(crate) async fn wait_until_free(
 /// that is impossible and not needed: the proxies fire its triggers.
 pub(crate) fn hold_table(wanted: &mut SchemaChangeSpec, catalog: &Catalog, table: &TableName) {
     if catalog.check_table_not_moving(&table.database, &table.table).is_ok() {
+        wanted.online = false;
         wanted.tables.extend(catalog.table(&table.database, &table.table).map(|it| it.id));
         if catalog.schema_change_of(&object(table)).is_none_or(|it| it.copy.is_none()) {
             wanted.objects.insert(object(table));
