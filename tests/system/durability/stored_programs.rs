@@ -44,6 +44,8 @@ async fn a_failed_replacement_keeps_the_old_program() -> Result<()> {
     sql::run(&mut client, &["CREATE TABLE d.u (n INT)"]).await?;
     let elsewhere = "CREATE OR REPLACE TRIGGER d.g BEFORE INSERT ON d.u FOR EACH ROW SET NEW.n = 2";
     ensure!(sql::error_of(&mut client, elsewhere).await? == 1360);
+    sql::run(&mut client, &["CREATE TEMPORARY TABLE d.u (n INT)"]).await?;
+    ensure!(sql::error_of(&mut client, elsewhere).await? == 1361);
     sql::error_of(&mut client, &format!("CREATE OR REPLACE {FUNCTION} BEGIN END")).await?;
     ensure!(cluster.catalog().await?.function("d", "f").is_some_and(|it| it.definer.is_some()));
     assert_effects(&cluster, ["1", "1"]).await?;

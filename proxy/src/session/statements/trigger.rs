@@ -5,7 +5,7 @@ use super::{
     binlog,
     ddl::{
         admin::record_details,
-        program::{self, Program, TRIGGER, TRIGGER_EXISTS},
+        program::{self, Program, TRIGGER},
     },
 };
 use crate::cluster::schema::{TextRow, name_of, texts};
@@ -41,6 +41,7 @@ const UNRECORDED: &str =
     "FROM information_schema.triggers WHERE LOCATE('{mark}', action_statement) = 0";
 const RECREATE: &str =
     "drop the trigger, and create it again through Shardline at cluster version 4";
+const TRIGGER_ON_TEMPORARY_TABLE: u16 = 1361;
 /// ER_REFERENCED_TRG_DOES_NOT_EXIST, on MariaDB and on MySQL.
 const NO_REFERENCED_TRIGGER: [u16; 2] = [4031, 3011];
 
@@ -67,6 +68,15 @@ impl Session {
         record_details(&self.exec.shared).await?;
         loop {
             let table = match statement {
+                TriggerStatement::Create { table, .. } if self.exec.is_temporary(table) => {
+                    let text = format!(
+                        "Trigger's '{}' is a view, temporary table or sequence",
+                        table.table
+                    );
+                    return Err(
+                        SqlError::of_program(TRIGGER_ON_TEMPORARY_TABLE, b"HY000", &text).into()
+                    );
+                }
                 TriggerStatement::Create { table, .. } => {
                     check(&self.exec.catalog(), statement, self.exec.mode)?;
                     Some(table.clone())
@@ -181,9 +191,12 @@ impl Session {
                 // As on MariaDB. The account may have no privileges on the other table.
                 return Err(found.missing_error().into());
             } else {
-                // A server checks the definition before it finds that the name is taken.
-                forward.push(SwapStep { sql: create.clone(), tolerated: vec![TRIGGER_EXISTS] });
-                forward.push(SwapStep::new(found.drop_sql(true)));
+                // MySQL has no OR REPLACE, so the definition is tried under another name first.
+                let probe = format!("_shardline_probe_{}", self.exec.registration.id);
+                let drop = format!("DROP TRIGGER IF EXISTS {probe}");
+                let tried = create.replacen(&quote_identifier(&name.table), &probe, 1);
+                forward
+                    .extend([drop.clone(), tried, drop, found.drop_sql(true)].map(SwapStep::new));
             }
         }
 

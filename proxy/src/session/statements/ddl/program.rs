@@ -15,9 +15,10 @@ use shardline_model::{
 use shardline_router::plan::TableName;
 
 pub(crate) const TRIGGER: &str = "TRIGGER";
+const FUNCTION: &str = "FUNCTION";
 const ROUTINE_EXISTS: u16 = 1304;
 const NO_SUCH_ROUTINE: u16 = 1305;
-pub(crate) const TRIGGER_EXISTS: u16 = 1359;
+const TRIGGER_EXISTS: u16 = 1359;
 const NO_SUCH_TRIGGER: u16 = 1360;
 
 /// A routine or a trigger, as the shards have it.
@@ -27,6 +28,8 @@ pub(crate) struct Program<'a> {
     name: &'a TableName,
     /// Each serving shard's `SHOW CREATE`, or the number of its error.
     shown: Vec<Result<Vec<TextRow>, u16>>,
+    /// Whether a trigger may call it. On MySQL, that can get NULL for a missing function.
+    is_named_by_trigger: bool,
 }
 
 impl<'a> Program<'a> {
@@ -50,7 +53,17 @@ impl<'a> Program<'a> {
                     .ok_or_else(|| SqlError::shard_unreachable(&shard.name, &error.to_string())),
             }
         });
-        Ok(Self { kind, name, shown: try_join_all(Vec::from_iter(reads)).await? })
+        let is_named_by_trigger = kind == FUNCTION
+            && catalog
+                .tables()
+                .flat_map(|it| it.triggers())
+                .any(|it| it.body.to_lowercase().contains(&name.table.to_lowercase()));
+        Ok(Self {
+            kind,
+            name,
+            is_named_by_trigger,
+            shown: try_join_all(Vec::from_iter(reads)).await?,
+        })
     }
 
     /// Whether any shard has it.
@@ -85,7 +98,7 @@ impl<'a> Program<'a> {
 
     fn change(&self, verb: &str, sql: &[u8], repeated: &SqlError) -> SchemaChangeSpec {
         let object = SchemaObject::program(&self.name.database, &self.name.table);
-        let has_callers = self.kind == "FUNCTION" && self.exists();
+        let has_callers = self.kind == FUNCTION && (self.exists() || self.is_named_by_trigger);
         SchemaChangeSpec {
             online: !has_callers,
             drain: has_callers.then(|| format!("ALTER FUNCTION {}", full_name(self.name))),
