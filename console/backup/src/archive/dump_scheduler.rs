@@ -136,7 +136,9 @@ impl DumpScheduler {
             let since_ms = *state.missing_since_ms.get_or_insert_with(now_ms);
             self.health.lock().undumped_since_ms.get_or_insert(since_ms);
         }
+        // The dumps of earlier releases, which have no such file, round FLOAT values.
         if loss > state.loss
+            || newest.is_some_and(|it| !self.place.environment(id, it.began_ms).exists())
             || newest.is_none_or(|it| now_ms().saturating_sub(it.began_ms) >= self.every_ms)
         {
             if !self.is_current(&shard, run).await? {
