@@ -32,6 +32,7 @@ mod overwrites;
 mod paused;
 mod rebuild_order;
 mod rebuilds;
+mod replayed_ddl;
 mod restarted_history;
 mod restore;
 mod server_defaults;

@@ -3,10 +3,12 @@
 
 mod alter_table;
 mod create_table;
+mod implicit_indexes;
 mod online;
 mod prepare;
 pub(crate) mod recycle;
 mod replay_safety;
+mod row_order;
 
 pub(super) mod program;
 mod view;
@@ -14,6 +16,7 @@ mod view;
 pub(crate) mod global_index;
 
 mod dry_run;
+mod scratch_conflict;
 mod trial;
 mod unsharded;
 mod values;

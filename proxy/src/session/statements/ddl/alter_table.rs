@@ -73,9 +73,9 @@ pub(super) async fn prepare(
     let mode = exec.mode;
     let parse =
         |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
-    let sql = &alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
-    let AlterDryRun { mut definition, difference, texts: (before, after) } =
-        dry_run::dry_run_alter(exec, catalog, first_shard(catalog)?, (table, now), sql).await?;
+    let sql = alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
+    let (sql, tried) = Box::pin(explicit_dry_run(exec, catalog, (table, now), sql)).await?;
+    let (sql, AlterDryRun { mut definition, difference, texts: (before, after) }) = (&sql, tried);
     let clauses = AlterClauses::of(&parse(sql)?);
     let (before, after) = (ShownTable::parse(&before), ShownTable::parse(&after));
     let columns = definition.columns.clone();
@@ -137,6 +137,27 @@ pub(super) async fn prepare(
     }
 }
 
+/// Returns the statement as the shards must run it, with its dry run.
+async fn explicit_dry_run(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    names: (&TableName, &TableName),
+    sql: Vec<u8>,
+) -> Result<(Vec<u8>, AlterDryRun), Failure> {
+    let shard = first_shard(catalog)?;
+    let tried = dry_run::dry_run_alter(exec, catalog, shard, names, &sql).await?;
+    let alter =
+        AlterTable::parse(&sql, exec.mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"))?;
+    let explicit =
+        super::implicit_indexes::make_explicit(exec, (shard, names.0), (&sql, &alter), &tried);
+    let Some(explicit) = explicit.await? else { return Ok((sql, tried)) };
+    match dry_run::dry_run_alter(exec, catalog, shard, names, &explicit).await {
+        // A foreign key still needs the index, or the statement has no such form, as with WAIT.
+        Err(Failure::Sql(error)) if [1553, 1064].contains(&error.number) => Ok((sql, tried)),
+        tried => Ok((explicit, tried?)),
+    }
+}
+
 /// Adds the catalog changes and the method to `wanted`. `keys` are the shards' unique keys that
 /// need a global index, and `only_speed` means that only plain indexes change.
 async fn complete(
@@ -151,6 +172,11 @@ async fn complete(
     let (before, after, table, now) =
         (changes.old.shown, changes.new.shown, &name_of(old), &name_of(new));
     changes.check_shard_key()?;
+    if alteration.until.is_none()
+        && super::row_order::needs_row_id(&exec.shared, changes, &mut wanted).await?
+    {
+        return Ok(PreparedDdl::RowId(Box::new(old.clone())));
+    }
     let keeps_zero = alteration.sql_mode.contains("NO_AUTO_VALUE_ON_ZERO");
     wanted.checks.extend(changes.unnumbered_rows(keeps_zero));
     wanted.checks.extend(changes.duplicate_ids()?);

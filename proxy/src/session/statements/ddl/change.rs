@@ -4,7 +4,7 @@
 use super::{
     check_not_moving, job_wait,
     prepare::{self, PreparedDdl},
-    recycle, reshard, reshard_keys, trial, unsharded,
+    recycle, reshard, reshard_keys, scratch_conflict, trial, unsharded,
 };
 use crate::{
     cluster::{
@@ -59,6 +59,25 @@ impl Session {
         logged: Option<Logged>,
         deadline: Instant,
     ) -> Result<(), Failure> {
+        let mut attempts = 0;
+        loop {
+            let changed = Box::pin(self.try_change_schema(ddl, &logged, deadline)).await;
+            attempts += 1;
+            if !matches!(&changed, Err(Failure::Sql(error)) if scratch_conflict::is_possible(error))
+                || attempts == scratch_conflict::ATTEMPTS_MAX
+                || !scratch_conflict::resolve(&mut self.exec).await?
+            {
+                return changed;
+            }
+        }
+    }
+
+    async fn try_change_schema(
+        &mut self,
+        ddl: &Ddl,
+        logged: &Option<Logged>,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
             check_not_moving(&catalog, &ddl.kind)?;
@@ -74,6 +93,12 @@ impl Session {
                 PreparedDdl::Unsharded(alter) => {
                     drop(catalog);
                     return Box::pin(unsharded::run(self, *alter, ddl, deadline)).await;
+                }
+                PreparedDdl::RowId(table) => {
+                    drop(catalog);
+                    Box::pin(reshard_keys::add_row_id(&self.exec.shared, &name_of(&table), &table))
+                        .await?;
+                    continue;
                 }
                 PreparedDdl::Widen(tables) => {
                     drop(catalog);

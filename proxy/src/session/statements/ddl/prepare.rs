@@ -35,6 +35,8 @@ pub(super) enum PreparedDdl {
     Unique(TableName, Vec<Key>),
     /// These index tables must be widened, and the statement prepared again.
     Widen(Vec<Widening>),
+    /// This table must get a row id, and the statement be prepared again.
+    RowId(Box<shardline_model::catalog::Table>),
     /// The table must be on one shard for the statement.
     Unsharded(Box<super::unsharded::UnshardedAlter>),
 }

@@ -89,7 +89,11 @@ fn altered(table: &Table, clauses: &str, undo: &str) -> SchemaChangeSpec {
     }
 }
 
-async fn add_row_id(shared: &Arc<Shared>, name: &TableName, table: &Table) -> Result<(), SqlError> {
+pub(super) async fn add_row_id(
+    shared: &Arc<Shared>,
+    name: &TableName,
+    table: &Table,
+) -> Result<(), SqlError> {
     let mut table = table.clone();
     if !table.has_row_id() {
         let shard = prepare::first_shard(&shared.meta.catalog())?;

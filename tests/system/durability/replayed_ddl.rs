@@ -1,0 +1,79 @@
+//! DDL has the same result on every server, whatever their tables' definitions do not show.
+
+use crate::operations::ends_with;
+use anyhow::{Result, ensure};
+use shardline_tests::{UpCluster, server::is_mysql, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_numbers_rows_as_its_primary_does() -> Result<()> {
+    let cluster =
+        UpCluster::start(&["--shards", "1", "--replicas", "1", "--compute", "0"], None).await?;
+    let (mut first, mut second) = (cluster.connect().await?, cluster.connect().await?);
+    sql::run(&mut first, &["CREATE DATABASE d"]).await?;
+    let mut cases = vec![
+        ("a", "TABLE d.a DROP n, ADD n INT AUTO_INCREMENT PRIMARY KEY", "first 1 second 2"),
+        ("b", "TABLE d.b DROP n, ADD n SERIAL", "first 1 second 2"),
+        ("c", "TABLE d.c MODIFY n INT AUTO_INCREMENT PRIMARY KEY", "first 1 second 2"),
+    ];
+    if !is_mysql() {
+        cases.push(("e", "IGNORE TABLE d.e ADD UNIQUE (n)", "first 0"));
+    }
+    for (table, alter, _) in &cases {
+        let insert = |name| format!("INSERT INTO d.{table} VALUES ('{name}', 0)");
+        let create = format!("CREATE TABLE d.{table} (name CHAR(9), n INT)");
+        sql::run(&mut first, &[&create, "BEGIN", &insert("first")]).await?;
+        sql::run(&mut second, &[insert("second")]).await?;
+        sql::run(&mut first, &["COMMIT", &format!("ALTER {alter}")]).await?;
+    }
+    ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]).await?;
+    for (table, alter, expected) in cases {
+        let rows = sql::rows(&mut first, &format!("SELECT * FROM d.{table} ORDER BY name")).await?;
+        ensure!(rows.concat().join(" ") == expected, "{alter}: {rows:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copied_table_loses_the_index_of_a_foreign_key_too() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let (mut client, mut plain) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    let setup = [
+        "CREATE TABLE p (id INT PRIMARY KEY)",
+        "CREATE TABLE a (p INT, x INT, CONSTRAINT fa FOREIGN KEY (p) REFERENCES p (id))",
+        "CREATE TABLE b (p INT, x INT, CONSTRAINT fb FOREIGN KEY (p) REFERENCES p (id))",
+        "CREATE TABLE c (p INT, x INT, KEY own (p), FOREIGN KEY (p) REFERENCES p (id))",
+        "CREATE TABLE e (p INT, x INT, FOREIGN KEY (p) REFERENCES p (id))",
+    ];
+    let changes = [
+        "ALTER TABLE a DROP FOREIGN KEY fa",
+        "ALTER TABLE a ADD CONSTRAINT again FOREIGN KEY (p) REFERENCES p (id)",
+        "CREATE INDEX wide ON b (p, x) ALGORITHM = INPLACE LOCK = NONE",
+        "CREATE INDEX wide ON c (p, x)",
+        "ALTER TABLE e ADD KEY (p, x)",
+    ];
+    sql::run(&mut client, &[&["CREATE DATABASE d", "USE d"][..], &setup].concat()).await?;
+    ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await?;
+    // As after a proxy's crash in a dry run.
+    let abandoned = "CREATE TABLE _shardline.rehearsal_1 (p INT, CONSTRAINT fa FOREIGN KEY (p) REFERENCES d.p (id))";
+    sql::run(
+        &mut plain,
+        &[&[abandoned, "CREATE DATABASE plain", "USE plain"][..], &setup, &changes].concat(),
+    )
+    .await?;
+    sql::run(&mut client, &changes).await?;
+    for (shard, table) in
+        ["s1", "s2"].into_iter().flat_map(|it| ["a", "b", "c", "e"].map(|table| (it, table)))
+    {
+        let shown = sql::rows(
+            &mut cluster.connect_shard(shard).await?,
+            &format!("SHOW CREATE TABLE d.{table}"),
+        )
+        .await?;
+        assert_eq!(
+            shown,
+            sql::rows(&mut plain, &format!("SHOW CREATE TABLE {table}")).await?,
+            "{shard}"
+        );
+    }
+    Ok(())
+}
