@@ -25,6 +25,19 @@ async fn a_replica_numbers_rows_as_its_primary_does() -> Result<()> {
         sql::run(&mut second, &[insert("second")]).await?;
         sql::run(&mut first, &["COMMIT", &format!("ALTER {alter}")]).await?;
     }
+    let moved = [
+        "CREATE TABLE d.m (name INT AUTO_INCREMENT PRIMARY KEY)",
+        "INSERT INTO d.m VALUES (1)",
+        "BEGIN",
+        "INSERT INTO d.m VALUES (6)",
+        "ROLLBACK",
+        "ALTER TABLE d.m MODIFY name INT NOT NULL, ADD n SERIAL",
+        "CREATE TABLE d.heap (id INT PRIMARY KEY) ENGINE = MyISAM",
+        "INSERT INTO d.heap VALUES (1), (2)",
+    ];
+    sql::run(&mut first, &moved).await?;
+    cases.push(("m", moved[5], "1 7"));
+    ensure!(sql::error_of(&mut first, "ALTER TABLE d.heap ADD n SERIAL").await? == 1674);
     ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]).await?;
     for (table, alter, expected) in cases {
         let rows = sql::rows(&mut first, &format!("SELECT * FROM d.{table} ORDER BY name")).await?;

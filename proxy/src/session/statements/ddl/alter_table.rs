@@ -75,7 +75,15 @@ pub(super) async fn prepare(
         |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
     let sql = alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
     let (sql, tried) = Box::pin(explicit_dry_run(exec, catalog, (table, now), sql)).await?;
-    let (sql, AlterDryRun { mut definition, difference, texts: (before, after) }) = (&sql, tried);
+    let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
+    let numbered = definition.auto_increment.map(|at| &*definition.columns[at].name);
+    let sql = &super::row_order::with_counter(
+        &exec.shared,
+        (catalog, old),
+        (&sql, &parse(&sql)?),
+        numbered,
+    )
+    .await?;
     let clauses = AlterClauses::of(&parse(sql)?);
     let (before, after) = (ShownTable::parse(&before), ShownTable::parse(&after));
     let columns = definition.columns.clone();
