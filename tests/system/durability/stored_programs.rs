@@ -2,7 +2,9 @@
 
 use crate::operations::ends_with;
 use anyhow::{Result, ensure};
-use shardline_tests::{Cluster, ClusterConfig, UpCluster, sql, timing::HANG, wait};
+use shardline_tests::{
+    Cluster, ClusterConfig, UpCluster, server::is_mysql, sql, timing::HANG, wait,
+};
 
 const TRIGGER: &str = "TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW";
 const FUNCTION: &str = "FUNCTION d.f(x INT) RETURNS INT DETERMINISTIC";
@@ -89,6 +91,36 @@ async fn a_trigger_with_a_missing_column_survives_the_recycle_bin() -> Result<()
     ensure!(sql::error_of(&mut client, "ALTER TABLE d.t MODIFY m BIGINT ASYNC").await? == 1846);
     sql::run(&mut client, &["ALTER TABLE d.t CHANGE m n INT", "UPDATE d.t SET n = 0"]).await?;
     ensure!(sql::rows(&mut client, "SELECT * FROM d.t").await? == [["2", "7"]]);
+
+    let full = [
+        "CREATE TABLE d.wide (n TINYINT NOT NULL, v VARBINARY(65532) NOT NULL)",
+        "CREATE TRIGGER d.h BEFORE UPDATE ON d.wide FOR EACH ROW SET NEW.n = 7",
+        "INSERT INTO d.wide VALUES (1, '')",
+        "ALTER TABLE d.wide RENAME COLUMN n TO m",
+        "TRUNCATE d.wide",
+    ];
+    let unindexed = [
+        "SET foreign_key_checks = 0",
+        "CREATE TABLE d.p (id INT PRIMARY KEY, k INT UNIQUE)",
+        "CREATE TABLE d.c (k INT, FOREIGN KEY (k) REFERENCES d.p (k))",
+        "INSERT INTO d.c VALUES (NULL)",
+        "ALTER TABLE d.p DROP INDEX k",
+        "TRUNCATE d.c",
+    ];
+    let converted = [
+        "SET foreign_key_checks = 0",
+        "CREATE TABLE d.p (k CHAR(3) PRIMARY KEY) CHARSET latin1",
+        "CREATE TABLE d.c (k CHAR(3), FOREIGN KEY (k) REFERENCES d.p (k)) CHARSET latin1",
+        "INSERT INTO d.c VALUES (NULL)",
+        "ALTER TABLE d.p CONVERT TO CHARACTER SET utf8mb4",
+        "TRUNCATE d.c",
+    ];
+    // Each server refuses the other change.
+    for statements in [&full[..], if is_mysql() { &converted } else { &unindexed }] {
+        sql::run(&mut client, statements).await?;
+        let notes = sql::rows(&mut client, "SHOW WARNINGS").await?.concat().concat();
+        ensure!(notes.contains("bypass the recycle bin"), "{statements:?}: {notes}");
+    }
     Ok(())
 }
 

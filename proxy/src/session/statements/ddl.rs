@@ -6,6 +6,7 @@ mod create_table;
 mod implicit_indexes;
 mod online;
 mod prepare;
+mod reattachment;
 pub(crate) mod recycle;
 mod replay_safety;
 mod row_order;

@@ -130,7 +130,8 @@ pub(super) async fn prepare(
     let back =
         difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none() && keeps_values);
     let wanted = SchemaChangeSpec { back, ..of_table(table, Some(old.id), sql) };
-    let alteration = Alteration { changes, sql_mode, until };
+    let broken_key = Box::pin(super::reattachment::broken_key(exec, catalog, old)).await?;
+    let alteration = Alteration { changes, sql_mode, until, broken_key };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
         Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
             // No reshard could move such a table back.

@@ -38,6 +38,8 @@ pub(super) struct Alteration<'a> {
     pub(super) sql_mode: String,
     /// How far the job of an ASYNC statement runs.
     pub(super) until: Option<DesiredState>,
+    /// A foreign key that a cutover could not create again.
+    pub(super) broken_key: Option<String>,
 }
 
 /// Whether the table has rows. If not, the change runs only if the table stays empty.
@@ -210,6 +212,9 @@ impl Alteration<'_> {
         let mode = exec.mode;
         if let Some(variable) = self.variable_fixed_at_open(exec) {
             return Ok(Err(format!("a column depends on the session's {variable}")));
+        }
+        if let Some(reason) = &self.broken_key {
+            return Ok(Err(reason.clone()));
         }
         let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =

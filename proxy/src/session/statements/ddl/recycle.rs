@@ -1,6 +1,6 @@
 //! The recycle bin's side of DROP TABLE and TRUNCATE, and the restore of a table from it.
 
-use super::{admin, online::has_rows, prepare::first_shard};
+use super::{admin, online::has_rows, prepare::first_shard, reattachment};
 use crate::{
     cluster::{
         context::Shared,
@@ -32,6 +32,9 @@ use std::sync::Arc;
 /// Errors that say nothing about the table: too many connections, a shutdown, a lock wait timeout,
 /// a deadlock, kills and time limits.
 const TRANSIENT: [u16; 8] = [1040, 1053, 1205, 1213, 1317, 1927, 1969, 3024];
+
+/// The number of a note that no server gives.
+const UNKNOWN_ERROR: u16 = 1105;
 
 fn unreachable(catalog: &Catalog, shard: ShardId, error: &ControlError) -> SqlError {
     SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
@@ -72,6 +75,18 @@ pub(super) async fn keep_rows(
         Err(ControlError::Refused(error)) if !TRANSIENT.contains(&error.code) => return Ok(()),
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
+    if !wanted.changes.iter().any(|it| matches!(it, Change::DropTable { .. })) {
+        let key = Box::pin(reattachment::broken_key(exec, catalog, table)).await?;
+        if let Some(reason) =
+            key.or(Box::pin(reattachment::unfit_stand_in(exec, table, &stored)).await?)
+        {
+            exec.push_note(
+                UNKNOWN_ERROR,
+                format!("The rows bypass the recycle bin, because {reason}"),
+            );
+            return Ok(());
+        }
+    }
     if ShownTable::parse(&stored.definition).is_plain_innodb() {
         stored.definition = exact_definition::correct_on_shard(
             &exec.shared,
