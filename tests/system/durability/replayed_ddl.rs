@@ -1,7 +1,7 @@
 //! DDL has the same result on every server, whatever their tables' definitions do not show.
 
-use crate::operations::ends_with;
-use anyhow::{Result, ensure};
+use crate::operations::{ends_with, json};
+use anyhow::{Context, Result, ensure};
 use shardline_tests::{UpCluster, server::is_mysql, sql};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,6 +87,34 @@ async fn a_copied_table_loses_the_index_of_a_foreign_key_too() -> Result<()> {
             sql::rows(&mut plain, &format!("SHOW CREATE TABLE {table}")).await?,
             "{shard}"
         );
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_with_incompatible_foreign_keys_restores_on_mysql() -> Result<()> {
+    let server = shardline_tests::server::mysql_tool("mysqld")?.display().to_string();
+    let cluster =
+        UpCluster::start(&["--shards", "1", "--compute", "0", "--mariadbd", &server], None).await?;
+    let mut client = cluster.connect().await?;
+    // One child is restored before its parent, and one after it.
+    let setup = [
+        "SET foreign_key_checks = 0",
+        "CREATE DATABASE d CHARSET latin1",
+        "CREATE TABLE d.a (k CHAR(3), FOREIGN KEY (k) REFERENCES d.p (k))",
+        "CREATE TABLE d.p (k CHAR(3) PRIMARY KEY)",
+        "CREATE TABLE d.z (k CHAR(3), FOREIGN KEY (k) REFERENCES d.p (k))",
+        "INSERT INTO d.a VALUES ('x')",
+        "ALTER TABLE d.p CONVERT TO CHARACTER SET utf8mb4",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    sql::run(&mut client, &["DROP DATABASE d"]).await?;
+    let restore = ["restore", "start", backup["id"].as_str().context("no id")?, "--yes"];
+    for flags in [&[][..], &["--overwrite"]] {
+        let report = json(&cluster, &[&restore, flags].concat()).await?.to_string();
+        ensure!(report.matches("correct the parent").count() == 2, "{report}");
+        ensure!(sql::value(&mut client, "SELECT k FROM d.a").await? == "x");
     }
     Ok(())
 }

@@ -1,12 +1,18 @@
-//! Adds foreign keys to restored tables. With `foreign_key_checks` off, MariaDB lets a parent lose
+//! Adds foreign keys to restored tables. With `foreign_key_checks` off, a server lets a parent lose
 //! the index or the column type that a key needs, but it rejects such a key as a new one.
 
-use super::session::Session;
+use super::{manifest::TableEntry, session::Session, target::Target};
 use shardline_admin::error::OperationError;
+use shardline_model::sql::{quote_identifier, quote_qualified};
+
+/// MySQL's ER_FK_INCOMPATIBLE_COLUMNS, which it also gives for the parent.
+const INCOMPATIBLE: &str = "ERROR 3780 ";
 
 /// Whether a server rejected a foreign key that does not fit its parent.
 pub(super) fn is_malformed(error: &OperationError) -> bool {
-    ["(errno: 150", "Failed to add the foreign key"].iter().any(|it| error.message.contains(it))
+    ["(errno: 150", "Failed to add the foreign key", INCOMPATIBLE]
+        .iter()
+        .any(|it| error.message.contains(it))
 }
 
 /// Adds constraints to a table, and returns a note for each foreign key that had to be omitted.
@@ -26,12 +32,49 @@ pub(super) async fn add(
     }
     for key in constraints {
         match session.run(&alter(&[key])).await {
-            Err(error) if is_malformed(&error) => notes.push(format!(
-                "{table} lacks {key}, because the parent has no matching index or column type; \
-                 correct the parent, then add the key"
-            )),
+            Err(error) if is_malformed(&error) => notes.push(omission(table, key)),
             added => added?,
         }
     }
     Ok(notes)
+}
+
+fn omission(table: &str, key: &str) -> String {
+    format!(
+        "{table} lacks {key}, because the parent has no matching index or column type; \
+         correct the parent, then add the key"
+    )
+}
+
+/// Drops the foreign key of a `restored` table that has kept its parent from being created with
+/// `error`. Returns a note, or `None` if there is no such key.
+pub(super) async fn drop_incompatible(
+    session: &mut Session,
+    target: &Target,
+    (parent, restored): (&TableEntry, &[TableEntry]),
+    error: &OperationError,
+) -> Result<Option<String>, OperationError> {
+    let catalog = target.catalog().await?;
+    for child in restored.iter().filter(|_| error.message.contains(INCOMPATIBLE)) {
+        let keys = catalog.table(&child.database, &child.name).map(|it| it.foreign_keys());
+        let Some(key) = keys.unwrap_or_default().iter().find(|it| {
+            (&it.parent_database, &it.parent_table) == (&parent.database, &parent.name)
+                && error.message.contains(&format!("constraint '{}'", it.name))
+        }) else {
+            continue;
+        };
+        let table = quote_qualified(&child.database, &child.name);
+        let drop = format!("DROP FOREIGN KEY {}", quote_identifier(&key.name));
+        let Some(key) = child
+            .definition()
+            .detachable_constraints(&table)
+            .into_iter()
+            .find(|it| it.drop == drop)
+        else {
+            continue;
+        };
+        session.run(&format!("ALTER TABLE {table} {drop}")).await?;
+        return Ok(Some(omission(&table, &key.line)));
+    }
+    Ok(None)
 }

@@ -358,11 +358,24 @@ async fn define(
             // ALTER TABLE can lead to a sharding that CREATE TABLE refuses, as with a narrowed key.
             let is_misplaced =
                 error.message.contains(REFUSED) || !has_own_placement(original, manifest);
-            if table.clause.as_deref() == Some(SINGLE) || !is_misplaced {
+            let dropped = foreign_keys::drop_incompatible(
+                &mut session,
+                target,
+                (table, &manifest.tables),
+                error,
+            );
+            if let Some(note) = dropped.await? {
+                notes.push(note);
+            } else if table.clause.as_deref() == Some(SINGLE) || !is_misplaced {
                 return Err(error.clone());
+            } else {
+                set_clause(table, SINGLE);
+                notes.push(format!(
+                    "{} is a single table: {}",
+                    original.full_name(),
+                    error.message
+                ));
             }
-            set_clause(table, SINGLE);
-            notes.push(format!("{} is a single table: {}", original.full_name(), error.message));
         }
         left = failed.into_iter().map(|(table, original, _)| (table, original)).collect();
     }
