@@ -69,7 +69,7 @@ pub(crate) async fn watch(pool: Arc<ShardPool>, shutdown: Shutdown) {
     }
 }
 
-/// Kills half-open connections. After a failure, the next probe connects anew and retries.
+/// Kills half-open connections. After a failure, the next probe reconnects and retries.
 async fn clean_up(pool: &ShardPool, control: &mut Option<BackendConnection>) {
     let Some(connection) = control else { return };
     let done =
