@@ -20,7 +20,8 @@ PARTS := system packets mysql mariadb-11.8 copies soak deploy upgrade clients sc
 LINTED := CARGO=$(CARGO) RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.ci/clippy
 
 .PHONY: demo test test-full $(PARTS:%=test-%) check lint bench bench-smoke bench-micro bench-build budget \
-	console package guided deps deps-tests deps-clients deps-console deps-bench build clients
+	console package guided deps deps-tests deps-clients deps-console deps-bench build clients \
+	build-tests prepare-tests
 
 demo: deps ## start a demo cluster with sample bank data and print example commands
 	$(CARGO) build --locked $(DEMO_BUILD)
@@ -29,10 +30,19 @@ demo: deps ## start a demo cluster with sample bank data and print example comma
 build:
 	$(CARGO) build --locked --workspace
 
-test: deps-tests lint tests/clients/node/node_modules/ready tests/console/node_modules/ready ## CI tests
+test: ## CI tests
+	.ci/dependencies build
+	$(MAKE) -j2 build-tests prepare-tests
 	$(LINTED) tests/run.py gate
 	cd tests/console && node --test --test-reporter=spec smoke.test.mjs
 	tests/demo.sh target/debug/shardline
+
+build-tests:
+	MAKEFLAGS= MFLAGS= $(LINTED) tests/run.py --build
+
+# Runs beside the compiler, since it mostly waits for downloads.
+prepare-tests:
+	$(MAKE) -j1 deps-tests lint tests/clients/node/node_modules/ready tests/console/node_modules/ready
 
 test-full: ## run the suites that `make test` omits, unless they have passed on this commit
 	MAKE="$(MAKE)" tests/full.sh $(PARTS)

@@ -199,8 +199,8 @@ def run_binary(binary: Binary, step: Step, outcome: Outcome) -> None:
 def main() -> int:
     """Runs the part that the command line names, and returns the exit code."""
     parts = read_parts()
-    if len(sys.argv) != 2 or sys.argv[1] not in parts:
-        print(f"usage: tests/run.py PART, where PART is one of: {' '.join(parts)}", file=sys.stderr)
+    if len(sys.argv) != 2 or sys.argv[1] not in [*parts, "--build"]:
+        print(f"usage: tests/run.py --build | PART, one of: {' '.join(parts)}", file=sys.stderr)
         return 2
     part = sys.argv[1]
     try:
@@ -210,6 +210,8 @@ def main() -> int:
     if errors := selection_errors(parts, binaries):
         print("tests/parts.toml is out of date:", *errors, sep="\n  ", file=sys.stderr)
         return 1
+    if part == "--build":
+        return 0
     # Each part has a directory of its own, so that the next part keeps the logs of a failure.
     logs = LOGS / part
     shutil.rmtree(logs, ignore_errors=True)

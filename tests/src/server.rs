@@ -69,7 +69,7 @@ pub fn mysql_tool(name: &str) -> Result<PathBuf> {
 }
 
 /// Returns the template data directory, which is created once per machine and version.
-fn template(programs: &ServerBinaries) -> Result<Template> {
+pub(crate) fn template(programs: &ServerBinaries) -> Result<Template> {
     let user = rustix::process::geteuid().as_raw();
     let version = programs.short_version();
     let folder =

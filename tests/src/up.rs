@@ -4,14 +4,14 @@ use crate::{
     folder::Folder,
     port::Port,
     process::{self, Process},
-    sql, wait,
+    server, sql, wait,
 };
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, OptsBuilder};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use shardline_base::Shutdown;
-use shardline_local::leftover;
+use shardline_local::{account::write_secret, directory::ClusterDir, leftover};
 use shardline_meta_client::{ClientConfig, MetaClient};
 use shardline_model::catalog::Catalog;
 use std::{
@@ -23,6 +23,8 @@ use std::{
     time::Duration,
 };
 
+/// The name of the cluster's directory.
+const DIR: &str = "c";
 /// Timeout for the cluster to become ready. The target is 10 s on an idle machine.
 const READY: Duration = Duration::from_secs(180);
 /// Timeout for the cluster to stop.
@@ -81,6 +83,11 @@ impl UpCluster {
             variables.iter().map(|(name, value)| (name.into(), value.into())).collect();
         variables.push(("SHARDLINE_FIRST_PORT".into(), internal.number().to_string().into()));
         let (folder, sql, console) = (Folder::new()?, Port::take()?, Port::take()?);
+        let may_differ =
+            arguments.iter().any(|it| ["--archive", "--demo", "--mariadbd"].contains(it));
+        if !may_differ && yaml.is_none() && program == process::shardline()? {
+            install_template(&folder.path().join(DIR))?;
+        }
         let mut arguments: Vec<OsString> = arguments.iter().map(OsString::from).collect();
         if let Some(yaml) = yaml {
             let path = folder.path().join("cluster.yaml");
@@ -149,7 +156,7 @@ impl UpCluster {
 
     /// Returns the cluster's directory.
     pub fn dir(&self) -> PathBuf {
-        self.folder.path().join("c")
+        self.folder.path().join(DIR)
     }
 
     /// Reads the cluster's `run.json`.
@@ -264,7 +271,7 @@ async fn start_process(
     more: &[OsString],
     variables: &[(OsString, OsString)],
 ) -> Result<Process> {
-    let mut arguments: Vec<OsString> = vec!["up".into(), "--dir".into(), folder.join("c").into()];
+    let mut arguments: Vec<OsString> = vec!["up".into(), "--dir".into(), folder.join(DIR).into()];
     arguments.extend(["--sql-port".into(), sql.number().to_string().into()]);
     arguments.extend(["--console-port".into(), console.number().to_string().into()]);
     arguments.extend(more.iter().cloned());
@@ -282,4 +289,11 @@ async fn start_process(
 fn read_run(dir: &Path) -> Result<RunFile> {
     let text = fs::read_to_string(dir.join("run.json")).context("reading run.json")?;
     serde_json::from_str(&text).context("understanding run.json")
+}
+
+/// Spares `up` the servers' installer, which takes more processor time than most tests.
+fn install_template(dir: &Path) -> Result<()> {
+    let dir = ClusterDir::open_or_take(dir).map_err(|error| anyhow::anyhow!("{error:?}"))?;
+    write_secret(&dir.path("backend.password"), &server::account().password)?;
+    Ok(server::template(&server::programs()?)?.copy_to(&dir.path("template"))?)
 }

@@ -8,9 +8,11 @@ use crate::{
     execute::{client::Restart, statement::Statement},
     session::{Session, statements::procedure::inner::last_error},
 };
+use shardline_router::STACK_BYTES;
 use shardline_router::plan::{Plan, Single, StatementTraits};
 use std::{
     hash::{BuildHasher, RandomState},
+    pin::{Pin, pin},
     time::{Duration, Instant},
 };
 
@@ -112,7 +114,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let was_open = self.exec.transaction.is_open() && !planned.may_end_transaction();
         let outer = self.nest()?;
-        let done = self.run_with_retries(planned, statement).await;
+        let done = with_stack(pin!(self.run_with_retries(planned, statement))).await;
         self.nesting = outer;
         match done {
             Err(Failure::Sql(error)) if was_open && !self.exec.transaction.is_open() => {
@@ -209,3 +211,10 @@ impl Session {
 
 /// Above the 255 levels that `max_sp_recursion_depth` allows.
 const NESTING_MAX: u16 = 300;
+
+/// Polls a nested statement on a new stack if the outer ones have used half of this one.
+fn with_stack<F: Future>(mut statement: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    std::future::poll_fn(move |context| {
+        stacker::maybe_grow(STACK_BYTES / 2, STACK_BYTES, || statement.as_mut().poll(context))
+    })
+}
