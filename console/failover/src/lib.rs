@@ -211,7 +211,7 @@ impl Supervisor {
                 watch.tick(Some(FailoverPolicy::Off)).await;
                 match watch.serves() {
                     Ok(()) => return Ok(()),
-                    Err(reason) if watch.needs_repair => {
+                    Err(reason) if watch.needs_repair() => {
                         tracing::error!(shard = %shard.name, reason, "the shard cannot commit; see `shardline shard journal`");
                         return Ok(());
                     }

@@ -38,8 +38,8 @@ pub(super) struct ShardWatcher {
     members: Vec<Member>,
     last: Option<ShardProbe>,
     rebuilds: Rebuilds,
-    /// Whether the shard cannot commit until a promotion or a rebuild.
-    pub(super) needs_repair: bool,
+    /// The replicas that the last step has found in need of a rebuild.
+    unusable_replicas: usize,
 }
 
 /// A replica's binlog filter counts as a replication filter: its log would serve no other server.
@@ -64,7 +64,7 @@ impl ShardWatcher {
             members: Vec::new(),
             last: None,
             rebuilds: Rebuilds::default(),
-            needs_repair: false,
+            unusable_replicas: 0,
         }
     }
 
@@ -120,8 +120,7 @@ impl ShardWatcher {
         let policy = policy.unwrap_or(catalog.supervision.policy);
         let handover = catalog.handovers.get(&self.shard).copied();
         let commands = self.group.step(Instant::now(), &look, handover, policy);
-        let rebuilds = commands.iter().filter(|it| matches!(it, Command::Rebuild(..))).count();
-        self.needs_repair = rebuilds == shard.replicas.len() || self.group.record().is_fenced();
+        self.unusable_replicas = 0;
         self.rebuilds.observe(&look);
         self.last = Some(look);
         for command in commands {
@@ -147,6 +146,12 @@ impl ShardWatcher {
                 tracing::warn!(shard = %shard.name, ?command, %error, "command failed; deferring to the next probe");
             }
         }
+    }
+
+    /// Whether the shard cannot commit until a promotion or a rebuild.
+    pub(super) fn needs_repair(&self) -> bool {
+        self.last.as_ref().is_some_and(|it| it.replicas.len() == self.unusable_replicas)
+            || self.group.record().is_fenced()
     }
 
     /// Succeeds if the primary accepted writes at the last probe; otherwise gives the reason.
@@ -218,6 +223,7 @@ impl ShardWatcher {
         premise: &Premise,
         reason: &str,
     ) -> Result<(), SupervisorError> {
+        self.unusable_replicas += 1;
         if let Some(saved) = self.supervisor.saved.get()
             && self.rebuilds.is_due(replica)
         {
@@ -280,7 +286,7 @@ impl ShardWatcher {
                 // The relay log is discarded, so the primary must still have its transactions.
                 self.supervisor.verified_primary(shard).await?;
                 let is_local = self.supervisor.local.get().is_some_and(|it| it.runs(replica));
-                if !is_local
+                if (!is_local || shardline_model::replay::is_forbidden(catalog))
                     && needs_copy(&mut self.supervisor.member(&shard.primary), &mut claim).await?
                 {
                     drop(claim);

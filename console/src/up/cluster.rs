@@ -372,8 +372,14 @@ impl StartedComponents {
 
 /// Assigns primary and replica roles in each replica group before the proxy needs them.
 async fn set_up_groups(meta: &Arc<MetaClient>, account: &Account) -> Result<(), Failure> {
-    let set_up = Supervisor::new(meta.clone(), login(account)).set_up().await;
-    set_up.map_err(|reason| Failure::new(ExitReason::Failed, reason))
+    match Supervisor::new(meta.clone(), login(account)).set_up().await {
+        // The other shards can serve, and every repair command needs a proxy.
+        Err(reason) if !meta.catalog().databases.is_empty() => {
+            tracing::error!(reason, "a shard cannot commit; see `shardline shard journal`");
+            Ok(())
+        }
+        set_up => set_up.map_err(|reason| Failure::new(ExitReason::Failed, reason)),
+    }
 }
 
 /// Rejects a new cluster on a server that is known to be unsupported. A server that is not yet

@@ -87,6 +87,16 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn up_completes_an_interrupted_rebuild_of_the_only_replica() -> Result<()> {
+        let mut cluster = start().await?;
+        cluster.stop().await?;
+        std::fs::remove_dir_all(cluster.dir().join("shards/s1-r1/data"))?;
+        cluster.restart(&[]).await?;
+        sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (1, 1)"]).await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn second_rebuild_uses_a_copy() -> Result<()> {
         let cluster = start().await?;
         diverge(&cluster).await?;
