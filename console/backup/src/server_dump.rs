@@ -2,6 +2,7 @@
 //! dump tools round `FLOAT` values, and change `ENUM` members, defaults and generated columns.
 
 pub mod environment;
+mod mismatched_keys;
 mod programs;
 mod rows;
 mod schema;
@@ -53,7 +54,7 @@ pub async fn dump(
 
     sink.execute(shardline_codec::SESSION.as_bytes()).await?;
     sink.execute(load_settings(control.connection.family()).as_bytes()).await?;
-    for sql in schema.create_tables() {
+    for sql in schema.create_tables(control.connection.family()) {
         sink.execute(sql.as_bytes()).await?;
     }
     let (locked, others): (Vec<_>, Vec<_>) = schema.tables.iter().partition(|it| it.needs_lock);

@@ -1,7 +1,7 @@
 //! The definitions of all dumped objects on a server.
 
 use super::{
-    programs,
+    mismatched_keys, programs,
     source::{Source, texts},
 };
 use crate::engines::REMOTE_ENGINES;
@@ -95,14 +95,23 @@ impl Schema {
     }
 
     /// The statements that create the databases and the empty tables.
-    pub(super) fn create_tables(&self) -> Vec<String> {
-        let tables = self.children_first().into_iter().flat_map(|schema| {
-            [
-                format!("USE {}", quote_identifier(&schema.database)),
-                without_inherited_collations(&defer_indexes(schema).0),
-            ]
-        });
-        self.databases.iter().cloned().chain(tables).collect()
+    pub(super) fn create_tables(&self, family: Family) -> Vec<String> {
+        let tables = self.children_first();
+        let deferred = match family {
+            Family::Mariadb => Vec::new(),
+            Family::Mysql => mismatched_keys::find(&tables),
+        };
+        let mut statements = self.databases.clone();
+        for table in tables {
+            let mut create = without_inherited_collations(&defer_indexes(table).0);
+            for key in deferred.iter().filter(|key| std::ptr::eq(key.child, table)) {
+                let shown = ShownTable::parse(&create);
+                create = shown.without(|it| shown.line(it) == key.line);
+            }
+            statements.extend([format!("USE {}", quote_identifier(&table.database)), create]);
+        }
+        statements.extend(deferred.iter().flat_map(|key| key.statements()));
+        statements
     }
 
     /// The statements that add the indexes which must follow the rows.
