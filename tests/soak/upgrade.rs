@@ -163,10 +163,11 @@ async fn accounts_that_0_10_0_imported_follow_the_source() -> Result<()> {
         "CREATE DATABASE legacy",
         "CREATE TABLE legacy.note (id INT PRIMARY KEY)",
         &format!("CREATE USER {}", names.replace("%'", "%' IDENTIFIED BY 'secret'")),
-        &format!("GRANT SELECT ON legacy.* TO {names}"),
+        &format!("GRANT SELECT, DELETE ON legacy.* TO {names}"),
     ];
     source.run(&setup).await?;
     imports.json(&format!("start {} --accounts --yes", source.arguments("legacy"))).await?;
+    sql::run(&mut cluster.connect().await?, &["REVOKE DELETE ON legacy.* FROM kept"]).await?;
     cluster.process().kill().await?;
     cluster.restart(&[]).await?;
     wait::until("the import has resumed", HANG, async || {
@@ -182,5 +183,7 @@ async fn accounts_that_0_10_0_imported_follow_the_source() -> Result<()> {
             mysql_async::Conn::new(cluster.options().user(Some(name)).pass(Some("secret"))).await;
         ensure!(login.is_ok() == (name == "kept"), "{name}");
     }
+    let mut kept = sql::connect(cluster.options().user(Some("kept")).pass(Some("secret"))).await?;
+    ensure!(sql::error_of(&mut kept, "DELETE FROM legacy.note").await? == 1142);
     Ok(())
 }

@@ -40,8 +40,10 @@ pub(crate) async fn sync(
     let needed = definers.accounts(id, imported.keys());
     let mut source = source::read(server, tracker.job.settings.with_accounts, &needed).await?;
     let (catalog, job) = (tracker.importer.fresh_catalog().await?, &mut tracker.job);
-    if job.settings.with_accounts && job.state != State::Preparing && !store::exists(&catalog, id)?
-    {
+    let is_upgraded = job.settings.with_accounts
+        && job.state != State::Preparing
+        && !store::exists(&catalog, id)?;
+    if is_upgraded {
         imported = upgrade::adopt(&source, &catalog, job);
     }
     upgrade::add_widened(&mut source, &imported, job);
@@ -52,6 +54,11 @@ pub(crate) async fn sync(
             definers.invalidate_objects_of(key, job);
             ImportedAccount::new(!catalog.users.contains_key(key))
         });
+        if is_upgraded
+            && catalog.users.get(key).is_some_and(|it| upgrade::has_been_granted(it, user, job))
+        {
+            entry.assume_granted(user);
+        }
         entry.announce(AccountState::of(user));
     }
     let mut changes = Vec::new();

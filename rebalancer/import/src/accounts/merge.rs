@@ -62,6 +62,12 @@ impl ImportedAccount {
         (self.applied, self.announced) = (Some(state), Vec::new());
     }
 
+    /// Takes the source's privileges as applied, so that those which an operator has revoked stay so.
+    pub(super) fn assume_granted(&mut self, source: &User) {
+        let applied = self.applied.get_or_insert_with(|| AccountState::of(source));
+        source.rights.grants().iter().for_each(|it| applied.privileges.grant(it));
+    }
+
     /// The privileges that were last applied.
     pub(super) fn privileges(&self) -> Option<&AccountPrivileges> {
         self.applied.as_ref().map(|state| &state.privileges)

@@ -62,3 +62,8 @@ pub(super) fn adopt(source: &SourceAccounts, catalog: &Catalog, job: &Job) -> Im
         })
         .collect()
 }
+
+/// Whether 0.10.0 has given the cluster's account the privileges of the source's.
+pub(super) fn has_been_granted(own: &User, source: &User, job: &Job) -> bool {
+    has_same_password(own, source) || job.settings.databases.iter().any(|it| own.rights.reaches(it))
+}
