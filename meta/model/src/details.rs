@@ -110,7 +110,7 @@ pub struct Trigger {
     pub is_before: bool,
     /// The kind of row change that fires it.
     pub event: RowEvent,
-    /// The body, as written.
+    /// The body. Since 0.11.0, its string variables name their collations.
     pub body: String,
     /// The `sql_mode` that it was created with.
     pub sql_mode: String,

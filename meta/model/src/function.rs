@@ -8,6 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The record kind for stored functions.
 pub const KIND: &str = "functions";
 
+/// A routine's name in lower case and without accents, since servers ignore both.
+pub fn fold_name(name: &str) -> String {
+    // The lower case of U+0130 has a combining dot.
+    let name = name.to_lowercase().replace("i\u{307}", "i");
+    name.chars().map(crate::general_ci_weight).flat_map(char::to_lowercase).collect()
+}
+
 /// A conservative superset of what a function body references.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,14 +76,23 @@ impl Catalog {
         self.records.contains_key(KIND)
     }
 
-    /// Whether any database has a function with this case-insensitive name.
+    /// Whether any database has a function with this name.
     pub fn has_function_named(&self, name: &str) -> bool {
-        self.records.get(KIND).is_some_and(|all| all.contains_key(&name.to_lowercase()))
+        self.function_keys(name).next().is_some()
     }
 
-    /// Returns a function's dependencies, or `None` if it is unknown. `name` is case-insensitive.
+    /// Returns a function's dependencies, or `None` if it is unknown.
     pub fn function(&self, database: &str, name: &str) -> Option<FunctionDependencies> {
-        self.functions_named(&name.to_lowercase()).remove(database)
+        self.function_keys(name).find_map(|key| self.functions_named(key).remove(database))
+    }
+
+    /// The keys of the records that a server takes for the same name.
+    fn function_keys(&self, name: &str) -> impl Iterator<Item = &String> {
+        let keys = self.records.get(KIND).into_iter().flat_map(|all| all.keys());
+        keys.filter(move |key| match key.is_ascii() && name.is_ascii() {
+            true => key.eq_ignore_ascii_case(name),
+            false => fold_name(key) == fold_name(name),
+        })
     }
 
     /// Builds the change that records `uses`, or removes the function. `None` if it is a no-op.
@@ -86,7 +102,9 @@ impl Catalog {
         name: &str,
         uses: Option<FunctionDependencies>,
     ) -> Option<Change> {
-        let (kind, name) = (KIND.to_owned(), name.to_lowercase());
+        let known =
+            self.function_keys(name).find(|key| self.functions_named(key).contains_key(database));
+        let (kind, name) = (KIND.to_owned(), known.cloned().unwrap_or_else(|| name.to_lowercase()));
         let from = self.records.get(KIND).and_then(|all| all.get(&name)).map(|one| one.version);
         let mut all = self.functions_named(&name);
         all.retain(|other, _| other != database && self.databases.contains_key(other));

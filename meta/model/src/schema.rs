@@ -68,7 +68,7 @@ const PROGRAM_PREFIX: &str = "_shardline_program_";
 impl SchemaObject {
     /// Stands for a routine or a trigger. Changes of two with the same hash merely wait for each other.
     pub fn program(database: &str, name: &str) -> Self {
-        let hash = crc32fast::hash(name.to_lowercase().as_bytes());
+        let hash = crc32fast::hash(crate::function::fold_name(name).as_bytes());
         Self::Table(database.to_owned(), format!("{PROGRAM_PREFIX}{hash}"))
     }
 
@@ -170,7 +170,7 @@ pub struct SchemaSettings {
     pub results: Option<String>,
     /// `collation_connection`.
     pub collation: String,
-    /// Session variables and the literals that they were set to.
+    /// Session variables, user variables as ``@`name` ``, and the literals that they were set to.
     pub variables: Vec<(String, String)>,
 }
 

@@ -104,6 +104,9 @@ pub trait DefinitionSource {
     /// Parses the foreign keys and CHECK constraints in the SHOW CREATE TABLE output of `table`.
     fn constraints(table: &str, definition: &str) -> Vec<Constraint>;
 
+    /// Spells out `collation` for the variables of a trigger that inherit their database's.
+    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String;
+
     /// Runs a query, and returns its rows with NULL as an empty string.
     fn texts(
         &mut self,
@@ -141,13 +144,21 @@ impl Attachments {
         for name in source.texts(&names).await?.into_iter().flatten() {
             let sql = format!("SHOW CREATE TRIGGER {}", quote_qualified(&table.database, &name));
             for row in source.texts(&sql).await? {
-                let [_, sql_mode, create, _, collation, ..] = row.as_slice() else { continue };
+                let [_, sql_mode, create, _, collation, inherited, ..] = row.as_slice() else {
+                    continue;
+                };
+                let create = match catalog.databases.get(&table.database) {
+                    Some(now) if now.collation != *inherited => {
+                        S::with_variable_collation(create, sql_mode, inherited)
+                    }
+                    Some(_) | None => create.clone(),
+                };
                 found.triggers.push(TriggerDefinition {
                     database: table.database.clone(),
                     name: name.clone(),
                     sql_mode: sql_mode.clone(),
                     collation: collation.clone(),
-                    create: create.clone(),
+                    create,
                 });
             }
         }

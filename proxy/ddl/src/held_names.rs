@@ -37,14 +37,17 @@ impl HeldNames {
         }
         names.written.extend(parents);
         let functions = catalog.records.get(function::KIND).into_iter().flat_map(|it| it.keys());
-        names.read.extend(functions.cloned());
+        names.read.extend(functions.map(|name| function::fold_name(name)));
         Some(names)
     }
 
     /// Whether a complete statement may use a held table.
     pub fn are_used_by(&self, sql: &[u8]) -> bool {
         let text = String::from_utf8_lossy(sql).to_lowercase();
-        let used: BTreeSet<String> = words(&text).collect();
+        let mut used: BTreeSet<String> = words(&text).collect();
+        if !sql.is_ascii() {
+            used.extend(words(&function::fold_name(&text)));
+        }
         let has = |name: &str| used.contains(name);
         let names = |name: &String| match name.chars().all(is_word) {
             true => has(name),

@@ -35,6 +35,10 @@ impl DefinitionSource for Session {
         ShownTable::parse(definition).detachable_constraints(table)
     }
 
+    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {
+        shardline_syntax::trigger::with_variable_collation(trigger, sql_mode, collation)
+    }
+
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MoveError> {
         let rows = self.one("reading a table definition", sql).await?.rows;
         let texts =

@@ -36,6 +36,44 @@ async fn assert_effects(cluster: &Cluster, expected: [&str; 2]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn programs_keep_their_collations_and_their_names_ignore_accents() -> Result<()> {
+    let cluster = start().await?;
+    let mut client = cluster.connect(0).await?;
+    // The proxy fires a trigger that reads a sharded table.
+    for zero in ["0", "(SELECT COUNT(*) FROM d.t WHERE id = 0)"] {
+        for names in ["binary", "utf8mb3 COLLATE utf8mb3_bin"] {
+            let changes = [
+                "ALTER DATABASE d CHARACTER SET latin1",
+                &format!("SET NAMES {names}"),
+                &format!(
+                    "CREATE OR REPLACE {TRIGGER} BEGIN DECLARE a, b VARCHAR(9) DEFAULT _utf8mb4 x'C3A9'; \
+                     SET NEW.n = LENGTH(b) * 10 + ('a' = 'A') + {zero}; END"
+                ),
+                "SET NAMES utf8mb4",
+                "ALTER DATABASE d CHARACTER SET utf8mb4",
+            ];
+            sql::run(&mut client, &changes).await?;
+            assert_effects(&cluster, ["10", "1"]).await?;
+            sql::run(&mut client, &["TRUNCATE d.t"]).await?;
+            assert_effects(&cluster, ["10", "1"]).await?;
+        }
+    }
+
+    for (created, called) in [("e", "É"), ("ö", "o")] {
+        let create =
+            format!("CREATE FUNCTION d.{created}() RETURNS INT RETURN (SELECT COUNT(*) FROM d.t)");
+        sql::run(&mut client, &["USE d", &create]).await?;
+        ensure!(sql::value(&mut client, &format!("SELECT {called}()")).await? == "2");
+    }
+    sql::run(&mut client, &["CREATE USER reader", "GRANT SELECT ON d.* TO reader"]).await?;
+    let mut reader =
+        sql::connect(cluster.options(0).user(Some("reader")).pass(None::<&str>).db_name(Some("d")))
+            .await?;
+    ensure!(sql::error_of(&mut reader, "SELECT é()").await? == 1370);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_replacement_keeps_the_old_program() -> Result<()> {
     let mut cluster = start().await?;
     let mut client = cluster.connect(0).await?;

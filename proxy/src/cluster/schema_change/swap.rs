@@ -50,6 +50,10 @@ impl DefinitionSource for ShardDefinitions {
         ShownTable::parse(definition).detachable_constraints(table)
     }
 
+    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {
+        shardline_syntax::trigger::with_variable_collation(trigger, sql_mode, collation)
+    }
+
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, ControlError> {
         let rows = texts(self.0.query(sql).await?).into_iter();
         Ok(rows.map(|row| row.into_iter().map(Option::unwrap_or_default).collect()).collect())

@@ -35,6 +35,7 @@ use shardline_router::{
     utf8_literal,
 };
 use shardline_router::{definer::Clauses, reserved::ROW_BY_ROW, trigger::BodyTraits};
+use shardline_syntax::trigger::with_variable_collation;
 
 /// The FROM and WHERE clauses for the triggers from before cluster version 4, or from a server.
 const UNRECORDED: &str =
@@ -156,18 +157,21 @@ impl Session {
             found.require_absent()?;
         }
         let mode = self.cell(b"SELECT @@sql_mode").await?.value.unwrap_or_default();
-        let trigger = Trigger {
+        let mut trigger = Trigger {
             name: name.table.clone(),
             is_before: timing.0,
             event: timing.1,
             body: body.clone(),
             sql_mode: String::from_utf8_lossy(&mode).into_owned(),
-            collation: self.trigger_collation().to_owned(),
+            collation: self.exec.state.names().collation().to_owned(),
             definer: self
                 .definer_of(Clauses::of(sql, self.exec.mode))
                 .and_then(|it| it.runs_as().map(str::to_owned)),
         };
         let (catalog, is_mariadb) = (self.exec.catalog(), self.exec.mode.is_mariadb());
+        if let Some(database) = catalog.databases.get(&name.database) {
+            trigger.body = with_variable_collation(body, &trigger.sql_mode, &database.collation);
+        }
         let is_recorded = catalog.has_all_details();
         let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };
         let mut create = format!(
@@ -176,8 +180,8 @@ impl Session {
             wrap_body(body, is_recorded)
         );
         let settings = format!(
-            "SET NAMES utf8mb4 COLLATE {}, sql_mode = {}",
-            trigger.collation,
+            "SET collation_connection = {}, sql_mode = {}",
+            quote_string(&trigger.collation),
             quote_string(&trigger.sql_mode)
         );
         let mut forward = Vec::from(
@@ -233,19 +237,13 @@ impl Session {
             String::from_utf8_lossy(&wanted.forward).replacen(TRIGGER, &definer, 1).into_bytes();
         wanted.swap = None;
 
-        let names = Names::new("utf8mb4", Some("utf8mb4"), self.trigger_collation());
+        let names = Names::new("utf8mb4", Some("utf8mb4"), self.exec.state.names().collation());
         let own = self.exec.state.clone();
         self.exec.state.set_names(names.unwrap_or_else(|_| Names::utf8mb4()));
         self.exec.state.set_database(Some(&name.database));
         let applied = program::apply(&mut self.exec, wanted).await;
         self.exec.state = own;
         applied
-    }
-
-    fn trigger_collation(&self) -> &str {
-        Some(self.exec.state.names().collation())
-            .filter(|it| it.starts_with("utf8mb4_"))
-            .unwrap_or("utf8mb4_general_ci")
     }
 }
 

@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use shardline_ddl::spec::{SchemaChangeSpec, full_name, object, of_objects};
 use shardline_model::{
     catalog::Catalog,
+    function::fold_name,
     schema::{ApplyDetection, SchemaObject},
 };
 use shardline_router::plan::TableName;
@@ -57,7 +58,7 @@ impl<'a> Program<'a> {
             && catalog
                 .tables()
                 .flat_map(|it| it.triggers())
-                .any(|it| it.body.to_lowercase().contains(&name.table.to_lowercase()));
+                .any(|it| fold_name(&it.body).contains(&fold_name(&name.table)));
         Ok(Self {
             kind,
             name,
