@@ -101,6 +101,15 @@ pub fn mappings(
             let time =
                 format!("FROM_UNIXTIME(TRUNCATE(CAST({unix_s} AS DECIMAL(20,6)), {digits}))");
             forward.constants.push((column.name.clone(), time));
+        } else if !default.starts_with('\'') && default.contains("@`") {
+            // A default's user variables are those of the session that has opened the table.
+            if !default.starts_with('@') {
+                return Err(format!(
+                    "the default of '{}' computes with a user variable",
+                    column.name
+                ));
+            }
+            forward.constants.push((column.name.clone(), default.to_owned()));
         } else if old.table.kind == TableKind::Broadcast
             && !default.starts_with('\'')
             && CLOCK_FUNCTIONS.iter().any(|it| default.contains(it))

@@ -44,6 +44,8 @@ pub struct SchemaChangeSpec {
     pub fills: Vec<SchemaFill>,
     /// Whether the shards must not check foreign keys, because parent rows are on other shards.
     pub is_unchecked: bool,
+    /// The user variables that it reads, as `@name` and a literal.
+    pub user_variables: Vec<(String, String)>,
     /// What the proxy must check of the existing rows first.
     pub checks: Vec<RowCheck>,
     /// A table that was empty, and must still be so once the change has locked it.
@@ -76,6 +78,7 @@ impl SchemaChangeSpec {
         mut settings: SchemaSettings,
         catalog: &Catalog,
     ) -> NewSchemaChange {
+        settings.variables.extend(self.user_variables);
         if self.is_unchecked {
             settings.variables.push(("foreign_key_checks".to_owned(), "0".to_owned()));
         }
@@ -167,6 +170,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         also: Vec::new(),
         fills: Vec::new(),
         is_unchecked: false,
+        user_variables: Vec::new(),
         checks: Vec::new(),
         assumes_empty: None,
         drain: None,

@@ -418,7 +418,7 @@ fn copy_settings(job: &ShadowJob, family: Family) -> String {
     };
     let variables = job.settings.variables.iter();
     let client: String = variables
-        .filter(|(name, _)| name == "lc_time_names" || is_unlogged(name))
+        .filter(|(name, _)| name == "lc_time_names" || name.starts_with('@') || is_unlogged(name))
         .map(|(name, value)| format!(", {name} = {value}"))
         .collect();
     format!("SET explicit_defaults_for_timestamp = 1, {own}{client}")

@@ -2,7 +2,7 @@
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
-use shardline_tests::{UpCluster, server::is_mysql, sql};
+use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_numbers_rows_as_its_primary_does() -> Result<()> {
@@ -37,6 +37,25 @@ async fn a_replica_numbers_rows_as_its_primary_does() -> Result<()> {
     ];
     sql::run(&mut first, &moved).await?;
     cases.push(("m", moved[5], "1 7"));
+    let rows = Vec::from_iter((1..=30_000).map(|it| format!("({}, 'x', '1')", 30_001 - it)));
+    let large = [
+        "CREATE TABLE d.large (v INT, t TEXT, j JSON)",
+        &format!("INSERT INTO d.large VALUES {}", rows.join(",")),
+        "ALTER TABLE d.large ADD n INT AUTO_INCREMENT PRIMARY KEY, ALGORITHM = INPLACE",
+        "CREATE VIEW d.numbered AS SELECT SUM(v + n = 30001) name FROM d.large",
+    ];
+    sql::run(&mut first, &large).await?;
+    cases.push(("numbered", large[2], "30000"));
+    if !is_mysql() {
+        let variable = [
+            "CREATE TABLE d.v (name INT PRIMARY KEY)",
+            "INSERT INTO d.v VALUES (1)",
+            "SET @Five = 5, @`a b` = 'x'",
+            "ALTER TABLE d.v ADD n INT DEFAULT (@fIve), ADD s TEXT DEFAULT (@'a b')",
+        ];
+        sql::run(&mut first, &variable).await?;
+        cases.push(("v", variable[3], "1 5 x"));
+    }
     ensure!(sql::error_of(&mut first, "ALTER TABLE d.heap ADD n SERIAL").await? == 1674);
     ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]).await?;
     for (table, alter, expected) in cases {
@@ -55,12 +74,14 @@ async fn a_copied_table_loses_the_index_of_a_foreign_key_too() -> Result<()> {
         "CREATE TABLE a (p INT, x INT, CONSTRAINT fa FOREIGN KEY (p) REFERENCES p (id))",
         "CREATE TABLE b (p INT, x INT, CONSTRAINT fb FOREIGN KEY (p) REFERENCES p (id))",
         "CREATE TABLE c (p INT, x INT, KEY own (p), FOREIGN KEY (p) REFERENCES p (id))",
+        "CREATE TABLE w (p INT, x INT, FOREIGN KEY (p) REFERENCES p (id))",
         "CREATE TABLE e (p INT, x INT, FOREIGN KEY (p) REFERENCES p (id))",
     ];
     let changes = [
         "ALTER TABLE a DROP FOREIGN KEY fa",
         "ALTER TABLE a ADD CONSTRAINT again FOREIGN KEY (p) REFERENCES p (id)",
         "CREATE INDEX wide ON b (p, x) ALGORITHM = INPLACE LOCK = NONE",
+        &format!("CREATE INDEX wide ON w (p, x) {}", if is_mysql() { "" } else { "WAIT 5" }),
         "CREATE INDEX wide ON c (p, x)",
         "ALTER TABLE e ADD KEY (p, x)",
     ];
@@ -75,7 +96,7 @@ async fn a_copied_table_loses_the_index_of_a_foreign_key_too() -> Result<()> {
     .await?;
     sql::run(&mut client, &changes).await?;
     for (shard, table) in
-        ["s1", "s2"].into_iter().flat_map(|it| ["a", "b", "c", "e"].map(|table| (it, table)))
+        ["s1", "s2"].into_iter().flat_map(|it| ["a", "b", "c", "e", "w"].map(|table| (it, table)))
     {
         let shown = sql::rows(
             &mut cluster.connect_shard(shard).await?,
@@ -92,7 +113,7 @@ async fn a_copied_table_loses_the_index_of_a_foreign_key_too() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_with_incompatible_foreign_keys_restores_on_mysql() -> Result<()> {
+async fn backups_and_archives_with_incompatible_foreign_keys_restore_on_mysql() -> Result<()> {
     let server = shardline_tests::server::mysql_tool("mysqld")?.display().to_string();
     let cluster =
         UpCluster::start(&["--shards", "1", "--compute", "0", "--mariadbd", &server], None).await?;
@@ -108,6 +129,17 @@ async fn a_backup_with_incompatible_foreign_keys_restores_on_mysql() -> Result<(
         "ALTER TABLE d.p CONVERT TO CHARACTER SET utf8mb4",
     ];
     sql::run(&mut client, &setup).await?;
+    let folder = Folder::new()?;
+    let archive = folder.path().join("archive");
+    let path = archive.display().to_string();
+    ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+    super::restarted_history::wait_until_archived(&archive).await?;
+    let recovered = UpCluster::start(&["--archive", &path, "--mariadbd", &server], None).await?;
+    for query in ["SHOW CREATE TABLE d.a", "SHOW CREATE TABLE d.p", "SELECT k FROM d.a"] {
+        let found = sql::rows(&mut recovered.connect().await?, query).await?;
+        assert_eq!(found, sql::rows(&mut client, query).await?);
+    }
+
     let backup = json(&cluster, &["backup", "create"]).await?;
     sql::run(&mut client, &["DROP DATABASE d"]).await?;
     let restore = ["restore", "start", backup["id"].as_str().context("no id")?, "--yes"];

@@ -51,7 +51,11 @@ fn with_names(settings: &SchemaSettings, names: Names) -> SessionState {
     // The statement has passed a dry run under the client's own backend privileges.
     state.set_privileged(true);
     for (name, value) in &settings.variables {
-        let _ = state.set_variable(name, SqlLiteral::from_trusted(value));
+        let value = SqlLiteral::from_trusted(value);
+        let _ = match name.strip_prefix("@`").and_then(|it| it.strip_suffix('`')) {
+            Some(name) => state.set_user_variable(&name.replace("``", "`"), value),
+            None => state.set_variable(name, value),
+        };
     }
     state
 }

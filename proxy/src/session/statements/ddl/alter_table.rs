@@ -74,9 +74,14 @@ pub(super) async fn prepare(
     let parse =
         |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
     let sql = alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
-    let (sql, tried) = Box::pin(explicit_dry_run(exec, catalog, (table, now), sql)).await?;
+    let (sql, tried) =
+        Box::pin(super::implicit_indexes::dry_run_alter(exec, catalog, (table, now), sql)).await?;
     let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
     let numbered = definition.auto_increment.map(|at| &*definition.columns[at].name);
+    let sql = match mode.is_mariadb() {
+        true => sql,
+        false => super::row_order::with_copy_algorithm((&sql, &parse(&sql)?), numbered),
+    };
     let sql = &super::row_order::with_counter(
         &exec.shared,
         (catalog, old),
@@ -129,7 +134,8 @@ pub(super) async fn prepare(
     let keeps_values = difference.only_speed || !changes.may_lose_values();
     let back =
         difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none() && keeps_values);
-    let wanted = SchemaChangeSpec { back, ..of_table(table, Some(old.id), sql) };
+    let user_variables = values::user_variables(exec, after.text);
+    let wanted = SchemaChangeSpec { back, user_variables, ..of_table(table, Some(old.id), sql) };
     let broken_key = Box::pin(super::reattachment::broken_key(exec, catalog, old)).await?;
     let alteration = Alteration { changes, sql_mode, until, broken_key };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
@@ -143,27 +149,6 @@ pub(super) async fn prepare(
             Ok(PreparedDdl::Unsharded(Box::new(UnshardedAlter { before, after, refusal })))
         }
         prepared => prepared,
-    }
-}
-
-/// Returns the statement as the shards must run it, with its dry run.
-async fn explicit_dry_run(
-    exec: &mut Executor,
-    catalog: &Catalog,
-    names: (&TableName, &TableName),
-    sql: Vec<u8>,
-) -> Result<(Vec<u8>, AlterDryRun), Failure> {
-    let shard = first_shard(catalog)?;
-    let tried = dry_run::dry_run_alter(exec, catalog, shard, names, &sql).await?;
-    let alter =
-        AlterTable::parse(&sql, exec.mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"))?;
-    let explicit =
-        super::implicit_indexes::make_explicit(exec, (shard, names.0), (&sql, &alter), &tried);
-    let Some(explicit) = explicit.await? else { return Ok((sql, tried)) };
-    match dry_run::dry_run_alter(exec, catalog, shard, names, &explicit).await {
-        // A foreign key still needs the index, or the statement has no such form, as with WAIT.
-        Err(Failure::Sql(error)) if [1553, 1064].contains(&error.number) => Ok((sql, tried)),
-        tried => Ok((explicit, tried?)),
     }
 }
 

@@ -7,36 +7,55 @@ use super::dry_run::{self, AlterDryRun};
 use crate::{cluster::schema::full_name, error::failure::Failure, execute::Executor};
 use shardline_backend::state::Names;
 use shardline_ddl::clauses::AlterClauses;
-use shardline_model::{id::ShardId, sql::quote_identifier};
+use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_identifier};
 use shardline_router::{
-    lexer::{Lexer, SqlMode},
+    lexer::{Lexer, SqlMode, TokenKind},
     plan::TableName,
 };
 use shardline_syntax::ddl::{AlterSpec, AlterTable, Key, ShownTable, splice};
 
-/// Returns the statement with the outcome of `shard` spelled out; `None` if it needs no change.
-pub(super) async fn make_explicit(
+const INDEX_NEEDED: u16 = 1553;
+
+/// Returns the statement with the first shard's outcome spelled out, and its dry run.
+pub(super) async fn dry_run_alter(
     exec: &mut Executor,
-    (shard, table): (ShardId, &TableName),
-    (sql, alter): (&[u8], &AlterTable),
-    AlterDryRun { texts: (before, after), .. }: &AlterDryRun,
-) -> Result<Option<Vec<u8>>, Failure> {
-    let (before, after) = (ShownTable::parse(before), ShownTable::parse(after));
-    let (named, mut clauses) = (AlterClauses::of(alter), String::new());
+    catalog: &Catalog,
+    names: (&TableName, &TableName),
+    sql: Vec<u8>,
+) -> Result<(Vec<u8>, AlterDryRun), Failure> {
+    let (shard, mode) = (super::prepare::first_shard(catalog)?, exec.mode);
+    let tried = dry_run::dry_run_alter(exec, catalog, shard, names, &sql).await?;
+    let alter = AlterTable::parse(&sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"))?;
+    let (before, after) = (ShownTable::parse(&tried.texts.0), ShownTable::parse(&tried.texts.1));
+    let named = AlterClauses::of(&alter);
+    let (mut exact, mut all_kept) = (String::new(), String::new());
     for key in covered_keys(&before, &after) {
-        let is_spellable = exec.mode.utf8_names || key.name.is_ascii();
+        let is_spellable = mode.utf8_names || key.name.is_ascii();
         if named.index_name(&key.name) != Some(&key.name) || !is_spellable {
             continue;
         }
         let name = quote_identifier(&key.name);
-        if is_implicit(exec, (shard, table), &key).await? {
-            clauses += &format!(" DROP INDEX {name},");
+        // That makes it an ordinary index on every server.
+        let keep = format!(" RENAME INDEX {name} TO {name},");
+        all_kept += &keep;
+        if is_implicit(exec, (shard, names.0), &key).await? {
+            exact += &format!(" DROP INDEX {name},");
         } else if !after.foreign_keys("").is_empty() {
-            // That makes it an ordinary index on every server.
-            clauses += &format!(" RENAME INDEX {name} TO {name},");
+            exact += &keep;
         }
     }
-    Ok(with_clauses(sql, alter, &clauses, exec.mode).filter(|_| !clauses.is_empty()))
+    let [Some(exact), Some(all_kept)] = [exact, all_kept]
+        .map(|it| with_clauses(&sql, &alter, &it, mode).filter(|_| !it.is_empty()))
+    else {
+        return Ok((sql, tried));
+    };
+    match dry_run::dry_run_alter(exec, catalog, shard, names, &exact).await {
+        Err(Failure::Sql(error)) if error.number == INDEX_NEEDED => {
+            let tried = dry_run::dry_run_alter(exec, catalog, shard, names, &all_kept).await?;
+            Ok((all_kept, tried))
+        }
+        tried => Ok((exact, tried?)),
+    }
 }
 
 /// The old plain indexes whose columns begin a new index or foreign key.
@@ -85,8 +104,17 @@ fn with_clauses(sql: &[u8], alter: &AlterTable, clauses: &str, mode: SqlMode) ->
     }
     let find = |word: &str| (0..tokens.len()).find(|at| tokens.is_keyword(*at, word));
     let start = |at: usize| tokens.tokens[at].span.start as usize;
-    let mut head = [b"ALTER TABLE ", &sql[alter.name.span.clone()], clauses.as_bytes()].concat();
+    let mut head = [b"ALTER TABLE ", &sql[alter.name.span.clone()], b" "].concat();
     let mut edits = vec![(start(find("ON")?)..alter.name.span.end, Vec::new())];
+    let options =
+        (0..tokens.len()).rfind(|at| tokens.kind(*at) == Some(TokenKind::RightParen))? + 1;
+    if tokens.is_keyword(options, "WAIT") || tokens.is_keyword(options, "NOWAIT") {
+        let last = options + usize::from(tokens.is_keyword(options, "WAIT"));
+        let wait = start(options)..tokens.tokens.get(last)?.span.end as usize;
+        head.extend(&sql[wait.clone()]);
+        edits.push((wait, Vec::new()));
+    }
+    head.extend(clauses.bytes());
     for spec in &alter.specs {
         match spec {
             AlterSpec::Option(it) => edits.push((it.span.start..it.span.start, b",".to_vec())),
@@ -97,6 +125,9 @@ fn with_clauses(sql: &[u8], alter: &AlterTable, clauses: &str, mode: SqlMode) ->
         }
     }
     head.extend(b" ADD ");
-    edits.push((start(0)..start(find("UNIQUE").or(find("INDEX"))?), head));
+    edits.push((
+        start(0)..start(["UNIQUE", "FULLTEXT", "SPATIAL", "INDEX"].into_iter().find_map(find)?),
+        head,
+    ));
     Some(splice(sql, edits))
 }

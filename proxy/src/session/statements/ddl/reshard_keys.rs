@@ -10,6 +10,7 @@ use crate::{
     cluster::{
         context::Shared,
         schema::{self, full_name},
+        schema_change::row_probe::has_more_rows,
     },
     error::SqlError,
     session::statements::trigger,
@@ -27,8 +28,11 @@ use shardline_model::{
     table_definition::TableSharding,
 };
 use shardline_router::plan::TableName;
-use shardline_syntax::ddl::Key;
+use shardline_syntax::ddl::{Key, ShownTable};
 use std::sync::Arc;
+
+/// A table of this size needs no [`row_id::lookup_index`].
+const SCANNED_ROWS_MAX: u64 = 1_000;
 
 /// Changes a scratch catalog so that a reshard is validated as it will be after [`prepare`].
 pub(super) fn assume_prepared(catalog: &mut Catalog, table: TableId) {
@@ -121,13 +125,20 @@ pub(super) async fn add_row_id(
             generated: false,
             invisible: true,
         });
-        let mut wanted = altered(
-            &table,
-            &format!("ADD {ROW_ID} BINARY(16) INVISIBLE"),
-            &format!("DROP {ROW_ID}"),
-        );
+        let (mut add, mut undo) =
+            (format!("ADD {ROW_ID} BINARY(16) INVISIBLE"), format!("DROP {ROW_ID}"));
+        if has_more_rows(shared, &table, SCANNED_ROWS_MAX).await?
+            && let Some(index) = row_id::lookup_index(&definition_text(shared, name).await?.1)
+        {
+            add += &format!(", {index}");
+            undo += &format!(", DROP KEY {ROW_ID}");
+        }
+        let mut wanted = altered(&table, &add, &undo);
         wanted.also = vec![
-            format!("UPDATE {full} SET {ROW_ID}={ROW_ID_DEFAULT}{kept} WHERE {ROW_ID} IS NULL"),
+            // The ids must rise in the order of the rows.
+            format!(
+                "UPDATE {full} USE INDEX () SET {ROW_ID}={ROW_ID_DEFAULT}{kept} WHERE {ROW_ID} IS NULL"
+            ),
             format!("ALTER TABLE {full} MODIFY {}", row_id::column()),
         ];
         make(shared, wanted).await?;
@@ -135,7 +146,14 @@ pub(super) async fn add_row_id(
     table
         .unique_keys
         .insert(0, UniqueKey { name: "PRIMARY".to_owned(), columns: vec![ROW_ID.to_owned()] });
-    make(shared, altered(&table, &format!("ADD PRIMARY KEY ({ROW_ID})"), "DROP PRIMARY KEY")).await
+    let (mut add, mut undo) =
+        (format!("ADD PRIMARY KEY ({ROW_ID})"), "DROP PRIMARY KEY".to_owned());
+    let (_, text) = definition_text(shared, name).await?;
+    if let Some(index) = ShownTable::parse(&text).keys().iter().find(|it| it.name == ROW_ID) {
+        add += &format!(", DROP KEY {ROW_ID}");
+        undo += &format!(", ADD {}", index.line);
+    }
+    make(shared, altered(&table, &add, &undo)).await
 }
 
 /// Builds a global index for a unique key online, then makes the shards' own index a plain one.

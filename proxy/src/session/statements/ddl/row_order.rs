@@ -7,7 +7,6 @@ use crate::{
     cluster::{
         context::Shared,
         schema::{full_name, name_of, show_create},
-        schema_change::row_probe::has_more_rows,
     },
     error::SqlError,
 };
@@ -15,7 +14,7 @@ use shardline_ddl::{
     clauses::{AlterClauses, DeletedRows},
     key_changes::KeyChanges,
     row_id,
-    spec::SchemaChangeSpec,
+    spec::{RowCheck, SchemaChangeSpec},
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -23,10 +22,7 @@ use shardline_model::{
     replay,
     sql::quote_identifier,
 };
-use shardline_syntax::ddl::{AlterTable, Key, ShownTable, splice};
-
-/// A replica may scan the table for each row that gets its id.
-const ROWS_MAX: u64 = 20_000;
+use shardline_syntax::ddl::{AlterSpec, AlterTable, Key, ShownTable, splice};
 
 /// Whether the table must first get a row id, whose values are logged and keep the order.
 ///
@@ -49,17 +45,17 @@ pub(super) async fn needs_row_id(
     {
         return Ok(false);
     }
-    let Some(column) = affected_column(shared, changes).await? else { return Ok(false) };
+    let Some((column, is_existing)) = affected_column(changes) else { return Ok(false) };
+    if is_existing && is_numbered(shared, changes, &column, wanted).await? {
+        return Ok(false);
+    }
     if !has_rows(shared, table, wanted).await? {
         return Ok(false);
     }
     let can_have_id = row_id::is_needed(shown.text)
         && changes.catalog.has_all_details()
         && table.kind != TableKind::Broadcast;
-    if replay::is_in_use(changes.catalog)
-        && can_have_id
-        && !has_more_rows(shared, table, ROWS_MAX).await?
-    {
+    if replay::is_in_use(changes.catalog) && can_have_id {
         return Ok(true);
     }
     let refusal =
@@ -70,11 +66,9 @@ pub(super) async fn needs_row_id(
     })
 }
 
-/// The column that gets numbers, or the first of a new or changed unique key under IGNORE.
-async fn affected_column(
-    shared: &Shared,
-    changes: &KeyChanges<'_>,
-) -> Result<Option<String>, SqlError> {
+/// The column that gets numbers, or the first of a new or changed unique key under IGNORE. The flag
+/// means that an existing column gets them, where it is NULL or 0.
+fn affected_column(changes: &KeyChanges<'_>) -> Option<(String, bool)> {
     let (old, new) = (changes.old.table, changes.new.table);
     let is_changed = |name: &String| {
         changes.old.shown.column_line(name) != changes.new.shown.column_line(name)
@@ -87,26 +81,40 @@ async fn affected_column(
             .iter()
             .find(|key| !old.unique_keys.contains(key) || key.columns.iter().any(is_changed))
     {
-        return Ok(key.columns.first().cloned());
+        return Some((key.columns.first()?.clone(), false));
     }
     // A sharded table is moved to one shard first, or refused.
-    let Some(at) = new.auto_increment.filter(|_| old.sharding().is_none()) else { return Ok(None) };
-    let name = new.columns[at].name.clone();
-    let Some((from, _)) = changes.predecessor(&name) else { return Ok(Some(name)) };
-    if old.auto_increment == old.column_index(&from.name) {
-        return Ok(None);
-    }
-    let sql = format!(
-        "SELECT 1 FROM {} WHERE IFNULL({}, 0) = 0 LIMIT 1",
-        full_name(&name_of(old)),
-        quote_identifier(&from.name)
-    );
+    let name = &new.columns[new.auto_increment.filter(|_| old.sharding().is_none())?].name;
+    let Some((from, _)) = changes.predecessor(name) else { return Some((name.clone(), false)) };
+    (old.auto_increment != old.column_index(&from.name)).then(|| (from.name.clone(), true))
+}
+
+/// Whether every row has a number in `column`. If so, the change checks that again under a lock.
+async fn is_numbered(
+    shared: &Shared,
+    changes: &KeyChanges<'_>,
+    column: &str,
+    wanted: &mut SchemaChangeSpec,
+) -> Result<bool, SqlError> {
+    let (old, column) = (changes.old.table, quote_identifier(column));
+    let sql =
+        format!("SELECT 1 FROM {} WHERE IFNULL({column}, 0) = 0 LIMIT 1", full_name(&name_of(old)));
     let shard = &owner(changes.catalog, old)?;
     let found = shared.distributed.control.query(*shard, &sql).await;
     let found = found.map_err(|it| {
         SqlError::shard_unreachable(&changes.catalog.shard_name(*shard), &it.to_string())
     })?;
-    Ok((!found.rows.is_empty()).then_some(name))
+    if found.rows.is_empty() {
+        let error = move |_: &str| {
+            SqlError::blocked_by(&format!("a concurrent write of NULL or 0 to {column}"))
+        };
+        wanted.checks.push(RowCheck {
+            tables: vec![name_of(old)],
+            query: sql,
+            error: Box::new(error),
+        });
+    }
+    Ok(found.rows.is_empty())
 }
 
 fn owner(catalog: &Catalog, table: &Table) -> Result<ShardId, SqlError> {
@@ -145,4 +153,23 @@ pub(super) async fn with_counter(
     let option =
         format!(" AUTO_INCREMENT = {}, ", ShownTable::parse(&shown).next_id().unwrap_or(1));
     Ok(splice(sql, [(alter.specs_start..alter.specs_start, option)]))
+}
+
+/// Makes MySQL copy a table that gets the new AUTO_INCREMENT column `numbered`. In place, it skips a number
+/// whenever its sort buffer is full, so the numbers would depend on each server's settings.
+pub(super) fn with_copy_algorithm(
+    (sql, alter): (&[u8], &AlterTable),
+    numbered: Option<&str>,
+) -> Vec<u8> {
+    let is_added = alter.specs.iter().any(|spec| {
+        matches!(spec, AlterSpec::Add(it) if it.column().is_some_and(|it| Some(&*it.name) == numbered))
+    });
+    if !is_added {
+        return sql.to_vec();
+    }
+    let own = alter
+        .options()
+        .filter(|it| it.name == "ALGORITHM")
+        .map(|it| (it.span.clone(), "ALGORITHM = COPY"));
+    splice(sql, own.chain([(alter.specs_start..alter.specs_start, " ALGORITHM = COPY, ")]))
 }

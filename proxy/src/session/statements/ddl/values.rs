@@ -10,7 +10,10 @@ use crate::{
     execute::Executor,
 };
 use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
-use shardline_model::catalog::{Catalog, Table, TableKind};
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    sql::quote_identifier,
+};
 use shardline_router::plan::TableName;
 use shardline_rowwise::old_values;
 
@@ -35,6 +38,16 @@ pub(super) fn is_unsteady(default: &Option<String>) -> bool {
     default.as_ref().is_some_and(|text| {
         !text.starts_with('\'') && UNSTEADY.iter().any(|call| text.contains(call))
     })
+}
+
+/// The session's user variables that a table definition reads.
+pub(super) fn user_variables(exec: &Executor, definition: &str) -> Vec<(String, String)> {
+    let definition = definition.to_lowercase();
+    let read = exec.state.user_variables().filter_map(|(name, value)| {
+        let name = format!("@{}", quote_identifier(name));
+        definition.contains(&name).then(|| (name, value.as_str().to_owned()))
+    });
+    read.collect()
 }
 
 /// Rejects a new column that each shard would fill independently for the existing rows.
