@@ -318,6 +318,33 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn the_archiver_does_not_append_to_a_file_with_a_hole() -> Result<()> {
+        let mut fixture = Fixture::start(&["CREATE TABLE d.pad (t TEXT) BROADCAST"]).await?;
+        fixture.insert().await?;
+        sql::run(
+            &mut fixture.cluster.connect().await?,
+            &["INSERT INTO d.pad VALUES (REPEAT('x', 99))"],
+        )
+        .await?;
+        fixture.insert().await?;
+        fixture.cluster.stop().await?;
+        let run = files(&fixture.archive().join("shard-1"), "log-")?.remove(0);
+        let file = files(&run, "binlog.")?.pop().expect("a binary log");
+        let mut bytes = fs::read(&file)?;
+        let at = bytes.windows(99).position(|it| it == [b'x'; 99]).expect("the row");
+        bytes[at..at + 99].fill(0);
+        fs::write(file, bytes)?;
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+        let archive = fixture.archive().display().to_string();
+        let recovered = UpCluster::start(&["--archive", &archive], None).await?;
+        ensure!(
+            sql::value(&mut recovered.connect().await?, "SELECT COUNT(*) FROM d.t").await? == "3"
+        );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_damaged_dump_is_replaced() -> Result<()> {
         let mut fixture = Fixture::start(&[]).await?;
         fixture.insert().await?;

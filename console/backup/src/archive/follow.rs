@@ -2,7 +2,7 @@
 
 use super::{
     directory::ArchiveDir,
-    log_file::{MAGIC, scan_extent, with_unlogged},
+    log_file::{MAGIC, is_intact, scan_extent, with_unlogged},
     record::BinlogRun,
 };
 use parking_lot::Mutex;
@@ -279,7 +279,7 @@ impl Follower {
             },
             Some(_) | None => false,
         };
-        if !same {
+        if !same || !is_intact(&last) {
             return Ok(None);
         }
         // Truncate a partial event; it is copied again.

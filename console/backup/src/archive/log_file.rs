@@ -164,6 +164,20 @@ pub(super) fn scan_extent(
     Ok(extent)
 }
 
+/// Whether all complete events match their checksums. A power cut can leave a hole in unsynced ones.
+pub(super) fn is_intact(path: &Path) -> bool {
+    let Ok(Some(mut file)) = LogFile::open(path) else { return false };
+    let mut decoder = Decoder::new(Checksum::Crc32);
+    std::iter::from_fn(|| file.next().transpose()).all(|event| {
+        event.is_ok_and(|it| {
+            !matches!(
+                decoder.decode_each(it).next(),
+                Some(Err(shardline_binlog::DecodeError::Checksum { .. }))
+            )
+        })
+    })
+}
+
 /// Completes a state from a file with an `earlier` one. MySQL's files do not list the transactions
 /// that a server got from a clone or a dump.
 pub(super) fn with_unlogged(state: ExecutedGtids, earlier: &ExecutedGtids) -> ExecutedGtids {
