@@ -1,6 +1,8 @@
 //! Renames a table while its foreign keys and triggers stay with its name. A server would carry
 //! them along, so they are dropped before the rename and created again after it. No I/O.
 
+pub mod dry_run;
+
 use crate::{
     catalog::{Catalog, Table},
     sql::{quote_identifier, quote_qualified, quote_string},
@@ -97,6 +99,9 @@ pub struct TriggerDefinition {
 pub trait DefinitionSource {
     /// Why a query failed.
     type Error;
+
+    /// The server's error number, if it has rejected the query.
+    fn error_number(error: &Self::Error) -> Option<u16>;
 
     /// Whether CHECK constraint names are unique in their database, as on MySQL.
     fn has_global_check_names(&self) -> bool;

@@ -5,13 +5,13 @@ use crate::{
     MoveError,
     cutover_preparation::Anchors,
     fault,
-    session::{READING, Session},
+    session::{READING, Session, WRITING},
     state::Direction,
 };
 use shardline_binlog::Family;
 use shardline_model::{
     catalog::Catalog,
-    swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition},
+    swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
 use shardline_mysql::connection::text;
 use shardline_repair::schema_log;
@@ -26,6 +26,11 @@ const BUSY: [u16; 3] = [1205, 1213, 1317];
 
 impl DefinitionSource for Session {
     type Error = MoveError;
+
+    fn error_number(error: &MoveError) -> Option<u16> {
+        let MoveError::Refused { error, .. } = error else { return None };
+        Some(error.code)
+    }
 
     fn has_global_check_names(&self) -> bool {
         self.family() == Family::Mysql
@@ -48,8 +53,8 @@ impl DefinitionSource for Session {
 }
 
 impl ShardLink {
-    /// Reads the foreign keys and triggers that must stay with the table's name. Fails if a
-    /// trigger, which may be newer than the job, does not fit the table that `direction` puts in place.
+    /// Reads the foreign keys and triggers that must stay with the table's name. Fails if one
+    /// could not be created again on the table that `direction` puts in place.
     pub(crate) async fn attachments(
         &mut self,
         catalog: &Catalog,
@@ -58,6 +63,15 @@ impl ShardLink {
         let mut session = self.take_session().await?;
         let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
         let found = Attachments::read(&mut session, catalog, table).await?;
+        let references = dry_run::references(catalog, table);
+        if !references.is_empty() {
+            let mut other = Session::open(SIDE, &self.endpoint, WRITING).await?;
+            other.one(WHAT, &SwapStep::settings().sql).await?;
+            if let Some(reason) = dry_run::rejected_key(other, table, &references).await? {
+                let reason = format!("{reason}; correct the parent and resume the job");
+                return Err(MoveError::Row { table: table.name.clone(), reason });
+            }
+        }
         if !found.triggers.is_empty() {
             let show = format!("SHOW CREATE TABLE {}", self.job.versions(direction).0);
             let incoming = session.one(WHAT, &show).await?.text(1).unwrap_or_default();

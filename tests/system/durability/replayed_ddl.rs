@@ -2,7 +2,7 @@
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
-use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql};
+use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_numbers_rows_as_its_primary_does() -> Result<()> {
@@ -148,5 +148,40 @@ async fn backups_and_archives_with_incompatible_foreign_keys_restore_on_mysql() 
         ensure!(report.matches("correct the parent").count() == 2, "{report}");
         ensure!(sql::value(&mut client, "SELECT k FROM d.a").await? == "x");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_waits_for_a_parent_that_fits_its_foreign_key() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let [damage, repair] = match is_mysql() {
+        true => ["CONVERT TO CHARSET utf8mb4", "CONVERT TO CHARSET latin1"],
+        false => ["DROP INDEX k", "ADD UNIQUE (k)"],
+    };
+    let setup = [
+        "CREATE DATABASE d CHARSET latin1",
+        "CREATE TABLE d.p (id INT PRIMARY KEY, k CHAR(3) UNIQUE)",
+        "CREATE TABLE d.c (id INT PRIMARY KEY, k CHAR(3), v INT, FOREIGN KEY (k) REFERENCES d.p (k))",
+        "INSERT INTO d.c VALUES (1, NULL, 1)",
+        "ALTER TABLE d.c MODIFY v BIGINT ASYNC UNTIL READY",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let job = sql::rows(&mut client, "SHOW JOBS").await?[0][0].clone();
+    let shows = async |text: &str| {
+        let jobs = sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?;
+        ensure!(jobs.iter().any(|it| it[0] == job && it.concat().contains(text)), "{jobs:?}");
+        Ok(())
+    };
+    wait::until("the copy is ready", HANG, || shows("ready")).await?;
+    sql::run(&mut client, &["SET foreign_key_checks = 0", &format!("ALTER TABLE d.p {damage}")])
+        .await?;
+    ends_with(&cluster, 1, &["rebalance", "cutover", &job]).await?;
+    wait::until("the cutover is refused", HANG, || shows("correct the parent")).await?;
+    sql::run(&mut client, &["UPDATE d.c SET v = 2", &format!("ALTER TABLE d.p {repair}")]).await?;
+    ends_with(&cluster, 0, &["rebalance", "resume", &job]).await?;
+    wait::until("the cutover is done", HANG, || shows("watching")).await?;
+    ensure!(sql::value(&mut client, "SELECT v FROM d.c").await? == "2");
+    ensure!(sql::error_of(&mut cluster.connect().await?, "UPDATE d.c SET k = 'x'").await? == 1452);
     Ok(())
 }

@@ -139,10 +139,10 @@ async fn a_trigger_with_a_missing_column_survives_the_recycle_bin() -> Result<()
     ];
     let unindexed = [
         "SET foreign_key_checks = 0",
-        "CREATE TABLE d.p (id INT PRIMARY KEY, k INT UNIQUE)",
-        "CREATE TABLE d.c (k INT, FOREIGN KEY (k) REFERENCES d.p (k))",
+        "CREATE TABLE d.p (id INT PRIMARY KEY, k CHAR(3) UNIQUE)",
+        "CREATE TABLE d.c (k CHAR(3), FOREIGN KEY (k) REFERENCES d.p (k))",
         "INSERT INTO d.c VALUES (NULL)",
-        "ALTER TABLE d.p DROP INDEX k",
+        "ALTER TABLE d.p DROP INDEX k, ADD INDEX (k(2)), ADD UNIQUE (k) USING HASH",
         "TRUNCATE d.c",
     ];
     let converted = [

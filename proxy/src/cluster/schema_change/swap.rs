@@ -42,6 +42,10 @@ impl ShardDefinitions {
 impl DefinitionSource for ShardDefinitions {
     type Error = ControlError;
 
+    fn error_number(error: &ControlError) -> Option<u16> {
+        error.number()
+    }
+
     fn has_global_check_names(&self) -> bool {
         !self.0.server_version().contains("MariaDB")
     }

@@ -136,8 +136,7 @@ pub(super) async fn prepare(
         difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none() && keeps_values);
     let user_variables = values::user_variables(exec, after.text);
     let wanted = SchemaChangeSpec { back, user_variables, ..of_table(table, Some(old.id), sql) };
-    let broken_key = Box::pin(super::reattachment::broken_key(exec, catalog, old)).await?;
-    let alteration = Alteration { changes, sql_mode, until, broken_key };
+    let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
         Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
             // No reshard could move such a table back.

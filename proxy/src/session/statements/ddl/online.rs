@@ -1,7 +1,7 @@
 //! Chooses how an ALTER TABLE runs: on the servers without a hold, on the servers under a hold if
 //! that is brief, or as a job that fills a shadow table.
 
-use super::{dry_run, replay_safety::forbid_replay};
+use super::{dry_run, reattachment::broken_key, replay_safety::forbid_replay};
 use crate::{
     cluster::{context::Shared, schema::name_of, schema_change::row_probe::has_more_rows},
     error::{SqlError, failure::Failure},
@@ -38,8 +38,6 @@ pub(super) struct Alteration<'a> {
     pub(super) sql_mode: String,
     /// How far the job of an ASYNC statement runs.
     pub(super) until: Option<DesiredState>,
-    /// A foreign key that a cutover could not create again.
-    pub(super) broken_key: Option<String>,
 }
 
 /// Whether the table has rows. If not, the change runs only if the table stays empty.
@@ -63,7 +61,7 @@ impl Alteration<'_> {
         wanted: &mut SchemaChangeSpec,
     ) -> Result<(), Failure> {
         if self.until.is_some() {
-            return self.add_shadow(exec, wanted);
+            return self.add_shadow(exec, wanted).await;
         }
         if wanted.online {
             return Ok(());
@@ -73,13 +71,13 @@ impl Alteration<'_> {
         if let Some(column) = self.nondeterministic_column(exec, wanted).await?
             && has_rows(&exec.shared, table, wanted).await?
         {
-            match self.shadow(exec, wanted)? {
-                Ok(_) => return self.add_shadow(exec, wanted),
+            match self.shadow(exec, wanted).await? {
+                Ok(_) => return self.add_shadow(exec, wanted).await,
                 Err(reason) => forbid_replay(&exec.shared, column, &reason).await?,
             }
         }
         if self.is_undetectable() && has_rows(&exec.shared, table, wanted).await? {
-            if let Err(reason) = self.shadow(exec, wanted)? {
+            if let Err(reason) = self.shadow(exec, wanted).await? {
                 let why = format!(
                     "a statement that moves values between columns and leaves the definition as it \
                      is cannot be retried safely, and the table cannot be copied instead, because {reason}"
@@ -90,7 +88,7 @@ impl Alteration<'_> {
                 )
                 .into());
             }
-            return self.add_shadow(exec, wanted);
+            return self.add_shadow(exec, wanted).await;
         }
         let is_large = has_more_rows(&exec.shared, table, SMALL_ROWS_MAX).await?;
         let has_exact_undo = wanted.back.is_some() && self.changes.is_additive();
@@ -106,7 +104,7 @@ impl Alteration<'_> {
         let reads_rows = dry_run::reads_all_rows(exec, catalog, names, &wanted.forward).await?;
         let is_slow = is_large && (reads_rows || !wanted.first.is_empty());
         if is_slow && !self.changes.clauses.locks("EXCLUSIVE") {
-            self.add_shadow(exec, wanted)?;
+            self.add_shadow(exec, wanted).await?;
         }
         if is_risky && (reads_rows || self.needs_implicit_default()) && wanted.shadow.is_none() {
             let columns = table.columns.iter().filter(|column| !column.generated);
@@ -164,13 +162,13 @@ impl Alteration<'_> {
     }
 
     /// Adds the shadow table. Without one, fails if the statement forbids blocking the table.
-    fn add_shadow(
+    async fn add_shadow(
         &self,
         exec: &mut Executor,
         wanted: &mut SchemaChangeSpec,
     ) -> Result<(), Failure> {
         let table = self.changes.old.table;
-        let reason = match self.shadow(exec, wanted)? {
+        let reason = match self.shadow(exec, wanted).await? {
             Ok(shadow) => {
                 wanted.changes.push(self.constraints(self.changes.new));
                 let locks = ["SHARED", "EXCLUSIVE"].iter().any(|it| self.changes.clauses.locks(it));
@@ -203,18 +201,15 @@ impl Alteration<'_> {
     }
 
     /// Describes the shadow table, or why there can be none.
-    fn shadow(
+    async fn shadow(
         &self,
-        exec: &Executor,
+        exec: &mut Executor,
         wanted: &SchemaChangeSpec,
     ) -> Result<Result<Shadow, String>, Failure> {
         let (catalog, table) = (self.changes.catalog, self.changes.old.table);
         let mode = exec.mode;
         if let Some(variable) = self.variable_fixed_at_open(exec) {
             return Ok(Err(format!("a column depends on the session's {variable}")));
-        }
-        if let Some(reason) = &self.broken_key {
-            return Ok(Err(reason.clone()));
         }
         let has_checks = |shape: Shape<'_>| shape.shown.elements.iter().any(Element::is_check);
         let blocks =
@@ -248,6 +243,9 @@ impl Alteration<'_> {
         ];
         if let Some((_, reason)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Ok(Err(reason.to_owned()));
+        }
+        if let Some(reason) = Box::pin(broken_key(&exec.shared, catalog, table)).await? {
+            return Ok(Err(reason));
         }
         let timestamp = exec.state.variable("timestamp").map(|it| it.as_str().to_owned());
         let unix_s = timestamp.unwrap_or_else(|| shardline_base::unix_s().to_string());

@@ -76,7 +76,7 @@ pub(super) async fn keep_rows(
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
     if !wanted.changes.iter().any(|it| matches!(it, Change::DropTable { .. })) {
-        let key = Box::pin(reattachment::broken_key(exec, catalog, table)).await?;
+        let key = Box::pin(reattachment::broken_key(&exec.shared, catalog, table)).await?;
         if let Some(reason) =
             key.or(Box::pin(reattachment::unfit_stand_in(exec, table, &stored)).await?)
         {
