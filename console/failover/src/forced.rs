@@ -8,6 +8,7 @@ use crate::{
     failover::{CATALOG_TIMEOUT, FOLLOWED_MAX, fence},
     probe::{ServerProbe, ShardProbe},
     record::GroupRecord,
+    relay_log::has_damaged_files,
     switchover::is_called,
     watch::ShardWatcher,
 };
@@ -153,12 +154,24 @@ impl ForcedSwitchover {
                 applied = claim.apply_all().await.map(drop);
             }
             let candidate = Candidate { name: server.place(), status: claim.status().await? };
+            if applied.as_ref().is_err_and(has_damaged_files) {
+                // As for a server that is down, the result lists what only it may have.
+                return match self.wanted.as_ref().is_some_and(|it| *it != candidate.name) {
+                    true => Ok(None),
+                    false => Err(SupervisorError::Refused(format!(
+                        "{} cannot open its relay log, which may hold acknowledged commits; copy those \
+                         files and run RESET REPLICA ALL on it, or name another server with --to",
+                        candidate.name
+                    ))),
+                };
+            }
             if apply_failure(&candidate).is_none() {
                 applied?;
             }
-            Ok::<_, SupervisorError>((candidate, claim))
+            Ok(Some((candidate, claim)))
         }));
-        let (candidates, mut claims): (Vec<_>, Vec<Claim>) = drained.await?.into_iter().unzip();
+        let (candidates, mut claims): (Vec<_>, Vec<Claim>) =
+            drained.await?.into_iter().flatten().unzip();
 
         let (candidates, failed): (Vec<_>, Vec<_>) =
             candidates.into_iter().partition(|it| apply_failure(it).is_none());

@@ -35,6 +35,7 @@ mod expiry;
 mod failover;
 pub mod forced;
 pub mod provision;
+mod readable;
 mod rebuild;
 mod salvage;
 mod saved_rows;

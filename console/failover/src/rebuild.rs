@@ -35,6 +35,9 @@ use tokio::task::JoinHandle;
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
 
+/// The reason to rebuild a replica that cannot tell what it has received.
+pub(super) const DAMAGED_FILES: &str = "its relay log or replication metadata is damaged";
+
 /// Finds a table for which a clone would log an errant `TRUNCATE`, and be rebuilt again.
 const MEMORY_TABLE: &str = "SELECT table_schema, table_name FROM information_schema.tables \
      WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE' LIMIT 1";
@@ -180,6 +183,11 @@ impl Rebuild {
         if !replays_log && replica.dialect == Dialect::Mysql {
             self.check_clone(&mut replica).await?;
         }
+        if has_data {
+            // The claim's connection is idle meanwhile.
+            replica.execute("SET SESSION wait_timeout = 604800").await?;
+            crate::readable::check(supervisor.member(&shard.primary)).await?;
+        }
         let salvage = self.save(&mut replica).await?;
 
         let kept = match &salvage {
@@ -247,7 +255,12 @@ impl Rebuild {
             return Ok(Salvage::Nothing);
         }
         replica.step_down().await?;
-        let is_drained = replica.apply_all().await.is_ok();
+        let is_damaged = self.reason == DAMAGED_FILES;
+        if is_damaged && self.local.is_none() {
+            let text = "only its relay log may have some commits; copy those files, then run RESET REPLICA ALL on it";
+            return Err(OperationError::precondition("relay_log", text));
+        }
+        let is_drained = !is_damaged && replica.apply_all().await.is_ok();
         let status = replica.status().await?;
         let record = GroupRecord::of(&self.supervisor.catalog(), &self.shard);
         let known = record.server(&self.name);

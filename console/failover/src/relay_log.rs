@@ -11,6 +11,11 @@ use shardline_admin::dialect::Dialect;
 use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
 
+/// Whether a replica cannot open its relay log or its replication metadata, as after a power cut.
+pub(super) fn has_damaged_files(error: &MemberError) -> bool {
+    [1201, 1380, 1871, 1872].iter().any(|number| error.reason.contains(&format!("ERROR {number} ")))
+}
+
 impl Member {
     /// All transactions of a server in the given state, with those in an unread relay log.
     ///

@@ -8,8 +8,9 @@ use crate::{
     member::Member,
     probe::{ProbeOutcome, ServerProbe, ShardProbe},
     provision::needs_copy,
-    rebuild::Rebuilds,
-    record::GroupRecord,
+    rebuild::{DAMAGED_FILES, Rebuilds},
+    record::{GroupRecord, PrimaryState},
+    relay_log::has_damaged_files,
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
@@ -260,6 +261,12 @@ impl ShardWatcher {
                 let mut claim = self.claim(replica, &premise).await?;
                 claim.step_down().await?;
                 if let Err(error) = claim.drain().await {
+                    if has_damaged_files(&error)
+                        && self.group.record().state == PrimaryState::Verified
+                    {
+                        drop(claim);
+                        return self.rebuild(shard, replica, &premise, DAMAGED_FILES).await;
+                    }
                     let text = format!("cannot apply the relay log of {error}");
                     self.supervisor.note(shard, NoteKind::Refused, &text).await;
                 }
@@ -292,7 +299,12 @@ impl ShardWatcher {
                     drop(claim);
                     return self.rebuild(shard, replica, &premise, "it is empty").await;
                 }
-                claim.follow(&shard.primary, *acknowledges).await?;
+                let started = claim.follow(&shard.primary, *acknowledges).await;
+                if started.as_ref().is_err_and(has_damaged_files) {
+                    drop(claim);
+                    return self.rebuild(shard, replica, &premise, DAMAGED_FILES).await;
+                }
+                started?;
                 let (replica, source) = (place(replica), place(&shard.primary));
                 tracing::info!(shard = %shard.name, replica, source, "replication started");
             }

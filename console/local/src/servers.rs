@@ -124,12 +124,23 @@ impl Servers {
         self.sockets.join(format!("{name}.sock"))
     }
 
-    /// Waits until every server is ready or one has failed to start.
-    pub async fn ready(&mut self) -> Result<(), Failure> {
-        for (name, running) in &mut self.running {
-            wait_ready(name, running).await?;
+    /// Waits until every server is ready or has failed to start. An existing cluster needs only one
+    /// server of each shard; the errors of the others are returned.
+    pub async fn shards_ready(&mut self, state: &ClusterDirState) -> Result<Vec<String>, Failure> {
+        let mut warnings = Vec::new();
+        for shard in &state.shards {
+            let servers = shard.servers(0);
+            let mut remaining = servers.len();
+            for server in &servers {
+                let Err(failure) = self.one_ready(&server.name).await else { continue };
+                remaining -= 1;
+                if remaining == 0 || !state.progress.seeded || state.progress.bringing_back {
+                    return Err(failure);
+                }
+                warnings.push(failure.message);
+            }
         }
-        Ok(())
+        Ok(warnings)
     }
 
     /// Waits until the named server is ready or has failed to start.
@@ -199,12 +210,12 @@ impl LocalShards {
         self.folder.path(BACKUPS)
     }
 
-    /// Waits until every server is ready.
+    /// Waits for the servers; see [`Servers::shards_ready`].
     ///
     /// # Errors
     /// A server failed to start. The error names it and gives the cause.
-    pub async fn ready(&self) -> Result<(), Failure> {
-        self.servers.lock().await.ready().await
+    pub async fn ready(&self, state: &ClusterDirState) -> Result<Vec<String>, Failure> {
+        self.servers.lock().await.shards_ready(state).await
     }
 
     /// Shuts all servers down cleanly and waits for them.
@@ -246,7 +257,7 @@ impl LocalShards {
         for server in &all {
             servers.start_one(&self.folder, server);
         }
-        if let Err(failure) = servers.ready().await {
+        if let Err(failure) = servers.one_ready(name).await {
             servers.stop_one(name).await;
             self.held().release(shard.port);
             return Err(failed(failure));

@@ -160,8 +160,8 @@ async fn recover_local(arguments: &RecoverArguments, dir: &Path) -> Result<(), F
         local: Some(seed),
         next_step: format!("run `shardline up --dir {name}`"),
     };
-    let recovered = match running.ready().await {
-        Ok(()) => recover(arguments, target).await,
+    let recovered = match running.shards_ready(&state).await {
+        Ok(_) => recover(arguments, target).await,
         Err(failure) => Err(failure),
     };
     running.stop().await;

@@ -146,7 +146,7 @@ impl Cluster {
         }
         let servers = Servers::start(folder, &state, &self.programs, &account, &tuning).await?;
         let local = Arc::new(LocalShards::new(folder.clone(), servers, held));
-        running.servers.insert(local.clone()).ready().await?;
+        let failed_servers = running.servers.insert(local.clone()).ready(&state).await?;
         let shards_took = begun.elapsed();
 
         let mut seed = plan::seed(file, folder, &state)?;
@@ -205,7 +205,8 @@ impl Cluster {
                 (None, false) => "new cluster".to_owned(),
             },
         );
-        let warnings = describe(&paused(&meta.catalog())).into_iter().chain(warning);
+        let warnings =
+            describe(&paused(&meta.catalog())).into_iter().chain(warning).chain(failed_servers);
         run.headline.extend(warnings.map(|text| format!("\n! {text}")));
         folder.publish(&run)?;
         let link = api.map(|api| api.login_link()).transpose()?;

@@ -97,6 +97,61 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_with_damaged_replication_files_is_saved_and_rebuilt() -> Result<()> {
+        let mut cluster = start().await?;
+        // MySQL keeps its replication metadata in tables.
+        let count = if shardline_tests::server::is_mysql() { 1 } else { 3 };
+        for (id, file) in
+            ["relay.index", "master.info", "relay-log.info"][..count].iter().enumerate()
+        {
+            cluster.stop().await?;
+            std::fs::write(cluster.dir().join("shards/s1-r1/data").join(file), "")?;
+            cluster.restart(&[]).await?;
+            wait::until("the shard commits", HANG, || async {
+                sql::run(
+                    &mut cluster.connect().await?,
+                    &[format!("REPLACE INTO d.t VALUES ({id}, 1)")],
+                )
+                .await
+            })
+            .await?;
+            wait_for_row(&cluster, "s1-r1", &format!("SELECT 1 FROM d.t WHERE id = {id}")).await?;
+            ensure!(std::fs::read_dir(cluster.dir().join("saved"))?.count() == id + 1, "{file}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn up_serves_without_a_replica_that_does_not_start() -> Result<()> {
+        let mut cluster =
+            UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
+        cluster.stop().await?;
+        std::fs::write(cluster.dir().join("shards/s1-r1/data/ibdata1"), "damaged")?;
+        cluster.restart(&[]).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d"]).await?;
+        ensure!(cluster.connect_shard("s1-r1").await.is_err());
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_is_kept_while_the_primary_cannot_read_a_table() -> Result<()> {
+        let mut cluster = start().await?;
+        let insert = "INSERT INTO d.cold VALUES (1, 'the only row')";
+        sql::run(
+            &mut cluster.connect().await?,
+            &["CREATE TABLE d.cold (id INT PRIMARY KEY, t TEXT)", insert],
+        )
+        .await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.cold").await?;
+        cluster.stop().await?;
+        std::fs::remove_file(cluster.dir().join("shards/s1/data/d/cold.ibd"))?;
+        cluster.restart(&[]).await?;
+        diverge(&cluster).await?;
+        wait_for_journal(&cluster, "the primary cannot read `d`.`cold`").await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.cold").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn second_rebuild_uses_a_copy() -> Result<()> {
         let cluster = start().await?;
         diverge(&cluster).await?;
