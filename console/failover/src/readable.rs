@@ -10,11 +10,20 @@ const READ_MAX: Duration = Duration::from_secs(86_400);
 /// The engine is NULL for a table that the server cannot open.
 const TABLES: &str = "SELECT table_schema, table_name FROM information_schema.tables WHERE table_type <> 'VIEW' \
      AND IFNULL(engine, 'InnoDB') IN ('InnoDB', 'MyISAM', 'Aria')";
-/// The errors for a table that DDL has dropped, rebuilt or locked. Such DDL may be waiting for the replica.
+/// The errors for a table that DDL has dropped, renamed, rebuilt or locked. Such DDL may be waiting for the replica.
 const CONCURRENT_DDL: [&str; 5] = ["1049", "1146", "1205", "1213", "1412"];
 
+/// Which tables the primary has read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Coverage {
+    Complete,
+    /// DDL kept it from reading some.
+    Partial,
+}
+
 /// Fails if the primary cannot read one of its tables.
-pub(super) async fn check(mut primary: Member) -> Result<(), OperationError> {
+pub(super) async fn check(mut primary: Member) -> Result<Coverage, OperationError> {
+    let mut coverage = Coverage::Complete;
     primary.texts("SET SESSION lock_wait_timeout = 1 /*M! , max_statement_time = 0 */").await?;
     for row in primary.ask(TABLES, READ_MAX).await? {
         let [database, name] = [0, 1].map(|at| row.get::<String, _>(at).unwrap_or_default());
@@ -36,6 +45,7 @@ pub(super) async fn check(mut primary: Member) -> Result<(), OperationError> {
             );
             return Err(OperationError::precondition("damaged", text));
         }
+        coverage = Coverage::Partial;
     }
-    Ok(())
+    Ok(coverage)
 }

@@ -8,6 +8,7 @@ use crate::{
     gtid::GtidHistory,
     probe::{ServerProbe, ShardProbe},
     provision::{USER_TABLES, empty, provision, require_clonable},
+    readable::{self, Coverage},
     record::GroupRecord,
     salvage,
 };
@@ -17,7 +18,7 @@ use shardline_admin::{
     server::{Server, place},
 };
 use shardline_local::{
-    saved::{KEEP_DAYS, SavedData},
+    saved::{KEEP_DAYS, SavedData, delete_data_directory},
     servers::LocalShards,
 };
 use shardline_model::{
@@ -26,7 +27,7 @@ use shardline_model::{
 };
 use std::{
     collections::BTreeMap,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -35,21 +36,46 @@ use tokio::task::JoinHandle;
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
 
-/// The reason to rebuild a replica that cannot tell what it has received.
-pub(super) const DAMAGED_FILES: &str = "its relay log or replication metadata is damaged";
-
 /// Finds a table for which a clone would log an errant `TRUNCATE`, and be rebuilt again.
 const MEMORY_TABLE: &str = "SELECT table_schema, table_name FROM information_schema.tables \
      WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE' LIMIT 1";
+
+/// Why a replica is rebuilt.
+#[derive(PartialEq, Eq)]
+pub(super) enum Cause {
+    /// It cannot tell what it has received.
+    DamagedFiles,
+    Other(String),
+}
+
+impl Cause {
+    fn text(&self) -> &str {
+        match self {
+            Self::DamagedFiles => "its relay log or replication metadata is damaged",
+            Self::Other(text) => text,
+        }
+    }
+}
+
+/// A replica that has been rebuilt, and may still be replaying the binlog.
+struct Rebuilt {
+    address: ServerAddress,
+    /// Where it gets its data from.
+    source: &'static str,
+    /// The primary's history before the replica was erased.
+    required: GtidHistory,
+    /// The entry with its old data directory, if that is needed only until it has caught up.
+    old_data: Option<PathBuf>,
+}
 
 /// The rebuilds of one shard. Only one runs at a time, so that the other replicas keep their data.
 #[derive(Default)]
 pub(super) struct Rebuilds {
     /// When each replica was last seen being rebuilt.
     tried: BTreeMap<String, Instant>,
-    last: Option<(ServerAddress, JoinHandle<bool>)>,
-    /// A rebuilt replica that may still be replaying the binlog, and the history that ends that.
-    catching_up: Option<(ServerAddress, Option<GtidHistory>)>,
+    last: Option<(ServerAddress, JoinHandle<Option<Rebuilt>>)>,
+    /// The last rebuilt replica, and the history with which it has caught up.
+    catching_up: Option<(Rebuilt, Option<GtidHistory>)>,
 }
 
 impl Rebuilds {
@@ -59,8 +85,8 @@ impl Rebuilds {
         let Some((replica, task)) = self.last.take_if(|(_, task)| task.is_finished()) else {
             return;
         };
-        if task.await.unwrap_or(false) {
-            self.catching_up = Some((replica, None));
+        if let Ok(Some(rebuilt)) = task.await {
+            self.catching_up = Some((rebuilt, None));
         } else {
             self.catching_up = None;
             // A replica that keeps failing must not starve the others.
@@ -70,11 +96,19 @@ impl Rebuilds {
 
     /// Notes whether the last rebuilt replica has caught up, or has left.
     pub(super) fn observe(&mut self, look: &ShardProbe) {
-        let Some((address, target)) = &mut self.catching_up else { return };
+        let Some((Rebuilt { address, required, old_data, .. }, target)) = &mut self.catching_up
+        else {
+            return;
+        };
         let Some(primary) = look.primary.status() else { return };
         let target = target.get_or_insert_with(|| primary.history.clone());
         let replica =
             look.replicas.iter().find(|it| it.address == *address).and_then(ServerProbe::status);
+        if replica.is_some_and(|it| it.history.contains(target) && it.history.contains(required))
+            && let Some(entry) = old_data.take()
+        {
+            tokio::task::spawn_blocking(move || delete_data_directory(&entry));
+        }
         // After a failover, the target may have commits that no server kept.
         if replica.is_none_or(|it| it.history.contains(target)) || !primary.history.contains(target)
         {
@@ -90,7 +124,7 @@ impl Rebuilds {
     /// Whether no rebuild runs, and enough time has passed since the replica's last one.
     pub(super) fn is_due(&self, replica: &ServerAddress) -> bool {
         self.last.is_none()
-            && self.catching_up.as_ref().is_none_or(|(other, _)| other == replica)
+            && self.catching_up.as_ref().is_none_or(|(other, _)| other.address == *replica)
             && self.tried.get(&place(replica)).is_none_or(|at| at.elapsed() >= REBUILD_PAUSE)
     }
 
@@ -101,7 +135,7 @@ impl Rebuilds {
         shard: &Arc<Shard>,
         saved: &SavedData,
         replica: Claim,
-        reason: &str,
+        cause: Cause,
     ) {
         let address = replica.address.clone();
         let is_repeated = self.tried.insert(place(&address), Instant::now()).is_some();
@@ -112,7 +146,7 @@ impl Rebuilds {
             saved: saved.clone(),
             local: supervisor.local.get().filter(|local| local.runs(&address)).cloned(),
             name: place(&address),
-            reason: reason.to_owned(),
+            cause,
         };
         self.last = Some((address, tokio::spawn(rebuild.run(replica))));
     }
@@ -126,7 +160,7 @@ struct Rebuild {
     /// Present if this process runs the replica's server.
     local: Option<Arc<LocalShards>>,
     name: String,
-    reason: String,
+    cause: Cause,
     /// Whether the replica has been rebuilt before. A replay of the binlog may be what breaks it.
     is_repeated: bool,
 }
@@ -142,11 +176,14 @@ enum Salvage {
 }
 
 impl Rebuild {
-    /// Rebuilds the replica, writes the outcome to the journal, and returns whether it succeeded.
-    async fn run(self, replica: Claim) -> bool {
-        let (name, reason) = (&self.name, &self.reason);
-        let (kind, text) = match self.rebuild(replica).await {
-            Ok(source) => (NoteKind::Done, format!("replica {name} was rebuilt from {source}")),
+    /// Rebuilds the replica, and writes the outcome to the journal.
+    async fn run(self, replica: Claim) -> Option<Rebuilt> {
+        let (name, reason) = (&self.name, self.cause.text());
+        let rebuilt = self.rebuild(replica).await;
+        let (kind, text) = match &rebuilt {
+            Ok(Rebuilt { source, .. }) => {
+                (NoteKind::Done, format!("replica {name} was rebuilt from {source}"))
+            }
             Err(error) => (
                 NoteKind::Refused,
                 format!(
@@ -156,11 +193,10 @@ impl Rebuild {
             ),
         };
         self.supervisor.note(&self.shard, kind, &text).await;
-        kind == NoteKind::Done
+        rebuilt.ok()
     }
 
-    /// Returns where the replica gets its data from.
-    async fn rebuild(&self, mut replica: Claim) -> Result<&'static str, OperationError> {
+    async fn rebuild(&self, mut replica: Claim) -> Result<Rebuilt, OperationError> {
         let Self { supervisor, shard, name, .. } = self;
         // A former primary must take no writes, even if it cannot be rebuilt.
         let status = replica.status().await?;
@@ -183,12 +219,13 @@ impl Rebuild {
         if !replays_log && replica.dialect == Dialect::Mysql {
             self.check_clone(&mut replica).await?;
         }
+        let mut coverage = Coverage::Complete;
         if has_data {
             // The claim's connection is idle meanwhile.
             replica.execute("SET SESSION wait_timeout = 604800").await?;
-            crate::readable::check(supervisor.member(&shard.primary)).await?;
+            coverage = readable::check(supervisor.member(&shard.primary)).await?;
         }
-        let salvage = self.save(&mut replica).await?;
+        let salvage = self.save(&mut replica, coverage).await?;
 
         let kept = match &salvage {
             Salvage::Nothing => "it has no data that the primary lacks".to_owned(),
@@ -197,18 +234,21 @@ impl Rebuild {
                 path.display()
             ),
         };
-        let text = format!("rebuilding replica {name} ({kept}): {}", self.reason);
+        let text = format!("rebuilding replica {name} ({kept}): {}", self.cause.text());
         supervisor.note(shard, NoteKind::Decided, &text).await;
         // Saving can take hours.
         let premise = Premise::new(shard, None);
         premise.confirm(&supervisor.meta).await?;
-        supervisor.verified_primary(shard).await?;
+        let required = supervisor.verified_primary(shard).await?.history;
 
+        let (address, mut old_data) = (replica.address.clone(), None);
         if let Some(local) = &self.local {
-            let address = replica.address.clone();
-            let keep_in = match &salvage {
-                Salvage::DataDirectory(path) => Some(path.as_path()),
-                Salvage::Nothing | Salvage::File(_) => None,
+            let keep_in: Option<&Path> = match &salvage {
+                Salvage::DataDirectory(path) => Some(path),
+                _ if !has_data || !local.has_room_for_copy(&address).await => None,
+                // The primary may fail before the copy is complete.
+                Salvage::File(path) => Some(old_data.insert(path.clone())),
+                Salvage::Nothing => Some(old_data.insert(self.create_entry()?)),
             };
             // No claim protects its files, but once it is down only this process restarts it.
             replica.execute("SHUTDOWN").await?;
@@ -219,14 +259,15 @@ impl Rebuild {
         }
         supervisor.update_record(shard, |record| record.forget_data(name)).await?;
 
+        let rebuilt = |source| Rebuilt { address, source, required, old_data };
         if replays_log {
             // With a new server id it accepts all events. The next probe decides who acknowledges.
             replica.follow(&shard.primary, false).await?;
-            return Ok("the primary's binary log");
+            return Ok(rebuilt("the primary's binary log"));
         }
         let catalog = supervisor.catalog();
         tokio::select! {
-            done = provision(&shard.primary, replica, &catalog) => done.map(|()| "a copy of the primary"),
+            done = provision(&shard.primary, replica, &catalog) => done.map(|()| rebuilt("a copy of the primary")),
             never = break_deadlocks(supervisor.member(&shard.primary)) => match never {},
         }
     }
@@ -248,14 +289,22 @@ impl Rebuild {
         require_clonable(&mut source).await
     }
 
+    fn create_entry(&self) -> Result<PathBuf, OperationError> {
+        self.saved.create(&format!("{}-{}", self.shard.name, self.name))
+    }
+
     /// Stops the replica's replication, and saves what the primary may lack.
-    async fn save(&self, replica: &mut Claim) -> Result<Salvage, OperationError> {
+    async fn save(
+        &self,
+        replica: &mut Claim,
+        coverage: Coverage,
+    ) -> Result<Salvage, OperationError> {
         if replica.status().await?.is_being_replaced() {
             // The attempt that marked it had saved its data.
             return Ok(Salvage::Nothing);
         }
         replica.step_down().await?;
-        let is_damaged = self.reason == DAMAGED_FILES;
+        let is_damaged = self.cause == Cause::DamagedFiles;
         if is_damaged && self.local.is_none() {
             let text = "only its relay log may have some commits; copy those files, then run RESET REPLICA ALL on it";
             return Err(OperationError::precondition("relay_log", text));
@@ -269,7 +318,8 @@ impl Rebuild {
 
         // An apply error suggests changes that were never logged. Moving a directory costs little.
         // Saved transactions must not have the mark of an incomplete copy, which a replay would spread.
-        let is_logged = !known.has_lost_data
+        let is_logged = coverage == Coverage::Complete
+            && !known.has_lost_data
             && !status.history.is_incomplete()
             && (is_drained || self.local.is_none());
         let has_undo_data =
@@ -279,7 +329,7 @@ impl Rebuild {
         {
             return Ok(Salvage::Nothing);
         }
-        let directory = self.saved.create(&format!("{}-{}", self.shard.name, self.name))?;
+        let directory = self.create_entry()?;
         if has_undo_data && let Err(error) = salvage::save_binlog(replica, &directory).await {
             if self.local.is_some() {
                 return Ok(Salvage::DataDirectory(directory));

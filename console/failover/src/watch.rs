@@ -6,9 +6,9 @@ use crate::{
     data_marks,
     group::{Command, FailoverLimits, GroupState},
     member::Member,
-    probe::{ProbeOutcome, ServerProbe, ShardProbe},
+    probe::{ProbeOutcome, ServerProbe, ServerStatus, ShardProbe},
     provision::needs_copy,
-    rebuild::{DAMAGED_FILES, Rebuilds},
+    rebuild::{Cause, Rebuilds},
     record::{GroupRecord, PrimaryState},
     relay_log::has_damaged_files,
 };
@@ -22,6 +22,7 @@ use shardline_model::{
     supervision::{FailoverPolicy, HandoverKind, NoteKind},
 };
 use std::{
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -29,6 +30,9 @@ use std::{
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// After this long without a probe, earlier observations are discarded.
 const BLIND_MAX: Duration = Duration::from_secs(5);
+/// Interval between attempts to start a replica with damaged files. Each one kills its clients,
+/// among them the monitor and the operator.
+const DAMAGED_PAUSE: Duration = Duration::from_secs(10);
 
 /// The supervision loop of one shard.
 pub(super) struct ShardWatcher {
@@ -41,6 +45,8 @@ pub(super) struct ShardWatcher {
     rebuilds: Rebuilds,
     /// The replicas that the last step has found in need of a rebuild.
     unusable_replicas: usize,
+    /// When replicas last failed to open their replication files, by name and start time.
+    damaged: BTreeMap<(String, u64), Instant>,
 }
 
 /// A replica's binlog filter counts as a replication filter: its log would serve no other server.
@@ -66,6 +72,7 @@ impl ShardWatcher {
             last: None,
             rebuilds: Rebuilds::default(),
             unusable_replicas: 0,
+            damaged: BTreeMap::new(),
         }
     }
 
@@ -122,6 +129,7 @@ impl ShardWatcher {
         let handover = catalog.handovers.get(&self.shard).copied();
         let commands = self.group.step(Instant::now(), &look, handover, policy);
         self.unusable_replicas = 0;
+        self.damaged.retain(|_, at| at.elapsed() < DAMAGED_PAUSE);
         self.rebuilds.observe(&look);
         self.last = Some(look);
         for command in commands {
@@ -205,9 +213,7 @@ impl ShardWatcher {
     ) -> Result<Claim, SupervisorError> {
         let mut claim = self.supervisor.claim(server, premise).await?;
         let now = claim.status().await?;
-        let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
-        let seen = all.find(|seen| seen.address == *server).and_then(ServerProbe::status);
-        match seen.is_some_and(|seen| seen.has_same_role(&now)) {
+        match self.last_status(server).is_some_and(|seen| seen.has_same_role(&now)) {
             true => Ok(claim),
             false => Err(SupervisorError::Moved(format!(
                 "the role of {} changed concurrently",
@@ -216,20 +222,30 @@ impl ShardWatcher {
         }
     }
 
+    fn last_status(&self, server: &ServerAddress) -> Option<&ServerStatus> {
+        let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
+        all.find(|seen| seen.address == *server).and_then(ServerProbe::status)
+    }
+
+    /// The name and start time of a server's process.
+    fn process_of(&self, server: &ServerAddress) -> (String, u64) {
+        (place(server), self.last_status(server).map_or(0, |it| it.instance.started_unix_s))
+    }
+
     /// Starts a rebuild, if one is due.
     async fn rebuild(
         &mut self,
         shard: &Arc<Shard>,
         replica: &ServerAddress,
         premise: &Premise,
-        reason: &str,
+        cause: Cause,
     ) -> Result<(), SupervisorError> {
         self.unusable_replicas += 1;
         if let Some(saved) = self.supervisor.saved.get()
             && self.rebuilds.is_due(replica)
         {
             let claim = self.claim(replica, premise).await?;
-            self.rebuilds.begin(&self.supervisor, shard, saved, claim, reason);
+            self.rebuilds.begin(&self.supervisor, shard, saved, claim, cause);
         }
         Ok(())
     }
@@ -250,6 +266,11 @@ impl ShardWatcher {
             | Command::Acknowledge(replica, _)
             | Command::Rebuild(replica, _)
                 if self.rebuilds.is_busy(replica) => {}
+            Command::Follow(replica, _) | Command::Drain(replica)
+                if self.damaged.contains_key(&self.process_of(replica)) =>
+            {
+                self.unusable_replicas += 1
+            }
             Command::Store(record) => {
                 self.supervisor.propose(record.change(catalog, shard.id)).await?;
             }
@@ -261,11 +282,14 @@ impl ShardWatcher {
                 let mut claim = self.claim(replica, &premise).await?;
                 claim.step_down().await?;
                 if let Err(error) = claim.drain().await {
-                    if has_damaged_files(&error)
-                        && self.group.record().state == PrimaryState::Verified
-                    {
-                        drop(claim);
-                        return self.rebuild(shard, replica, &premise, DAMAGED_FILES).await;
+                    if has_damaged_files(&error) {
+                        self.damaged.insert(self.process_of(replica), Instant::now());
+                        if self.group.record().state == PrimaryState::Verified {
+                            drop(claim);
+                            return self
+                                .rebuild(shard, replica, &premise, Cause::DamagedFiles)
+                                .await;
+                        }
                     }
                     let text = format!("cannot apply the relay log of {error}");
                     self.supervisor.note(shard, NoteKind::Refused, &text).await;
@@ -297,12 +321,15 @@ impl ShardWatcher {
                     && needs_copy(&mut self.supervisor.member(&shard.primary), &mut claim).await?
                 {
                     drop(claim);
-                    return self.rebuild(shard, replica, &premise, "it is empty").await;
+                    return self
+                        .rebuild(shard, replica, &premise, Cause::Other("it is empty".to_owned()))
+                        .await;
                 }
                 let started = claim.follow(&shard.primary, *acknowledges).await;
                 if started.as_ref().is_err_and(has_damaged_files) {
                     drop(claim);
-                    return self.rebuild(shard, replica, &premise, DAMAGED_FILES).await;
+                    self.damaged.insert(self.process_of(replica), Instant::now());
+                    return self.rebuild(shard, replica, &premise, Cause::DamagedFiles).await;
                 }
                 started?;
                 let (replica, source) = (place(replica), place(&shard.primary));
@@ -325,7 +352,9 @@ impl ShardWatcher {
                 };
                 self.supervisor.note(shard, NoteKind::Done, text).await;
             }
-            Command::Rebuild(replica, why) => self.rebuild(shard, replica, &premise, why).await?,
+            Command::Rebuild(replica, why) => {
+                self.rebuild(shard, replica, &premise, Cause::Other(why.clone())).await?
+            }
             Command::BeginFailover(reason) => {
                 let (id, primary) = (shard.id, shard.primary.clone());
                 let kind = HandoverKind::Failover;

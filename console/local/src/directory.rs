@@ -332,6 +332,10 @@ impl ClusterDir {
 
     /// Reads the published run state, which is valid only while the directory is locked.
     pub fn run_state(&self) -> Result<Option<RunState>, Failure> {
+        // A power cut can leave it empty, and the next start replaces it.
+        if fs::metadata(self.path(RUN)).is_ok_and(|it| it.len() == 0) {
+            return Ok(None);
+        }
         self.read(RUN)
     }
 

@@ -2,12 +2,12 @@
 
 use crate::{
     directory::{ClusterDirState, LocalReplica, LocalServer, first_server_port},
-    saved::{SAVED, SavedData, rename_durably},
+    saved::{SAVED, SavedData, has_room_for_copy, rename_durably},
     servers::{LocalShards, Servers, failed, prepare_folders},
 };
 use shardline_admin::error::OperationError;
 use shardline_model::catalog::ServerAddress;
-use std::path::Path;
+use std::{os::unix::fs::MetadataExt, path::Path};
 
 /// Maximum number of local replicas per shard.
 const LOCAL_REPLICAS_MAX: usize = 4;
@@ -29,6 +29,20 @@ impl LocalShards {
     /// Returns where the data of erased servers is kept.
     pub fn saved_data(&self) -> SavedData {
         SavedData::at(&self.folder.path(SAVED))
+    }
+
+    /// Whether a server's data directory can be moved aside while it gets a new one.
+    pub async fn has_room_for_copy(&self, address: &ServerAddress) -> bool {
+        let Some(server) = self.state().ok().and_then(|it| find_server(&it, address)) else {
+            return false;
+        };
+        let data = self.folder.shard_data(&server.name);
+        let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+        device(&data) == device(self.folder.root())
+            && matches!(
+                tokio::task::spawn_blocking(move || has_room_for_copy(&data)).await,
+                Ok(Ok(true))
+            )
     }
 
     /// Moves a stopped server's data directory into `keep_in`, if that is given.

@@ -61,6 +61,30 @@ impl SavedData {
     }
 }
 
+/// Deletes the data directory of an entry, and the entry if it has nothing else.
+pub fn delete_data_directory(entry: &Path) {
+    // What a crash leaves must not look like a usable directory.
+    let partial = entry.join("deleted");
+    match rename_durably(&entry.join("data"), &partial).and_then(|()| fs::remove_dir_all(partial)) {
+        Ok(()) => drop(fs::remove_dir(entry)),
+        Err(error) => tracing::warn!(?entry, %error, "cannot delete a replaced data directory"),
+    }
+}
+
+/// Whether a copy of a directory would take at most half of the free space on its file system.
+pub(crate) fn has_room_for_copy(directory: &Path) -> io::Result<bool> {
+    let (mut bytes, mut open) = (0, vec![directory.to_owned()]);
+    while let Some(next) = open.pop() {
+        for entry in fs::read_dir(next)?.flatten() {
+            let Ok(metadata) = entry.metadata() else { continue };
+            bytes += metadata.len();
+            open.extend(metadata.is_dir().then(|| entry.path()));
+        }
+    }
+    let disk = rustix::fs::statvfs(directory)?;
+    Ok(bytes <= disk.f_bavail.saturating_mul(disk.f_frsize) / 2)
+}
+
 /// Renames a file or directory, and flushes the new name to disk.
 ///
 /// # Errors

@@ -30,7 +30,7 @@ pub(super) async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
     Ok(group)
 }
 
-async fn write(group: &ReplicatedCluster, name: &str) -> Result<()> {
+pub(super) async fn write(group: &ReplicatedCluster, name: &str) -> Result<()> {
     let replace = [format!("REPLACE INTO d.t VALUES ('{name}')")];
     wait::until("a write", HANG, || async {
         sql::run(&mut group.cluster.connect(0).await?, &replace).await
@@ -39,7 +39,7 @@ async fn write(group: &ReplicatedCluster, name: &str) -> Result<()> {
 }
 
 /// Waits until all servers have rejoined with equal checksums, and compares the rows.
-async fn expect_rows(group: &mut ReplicatedCluster, expected: &str) -> Result<()> {
+pub(super) async fn expect_rows(group: &mut ReplicatedCluster, expected: &str) -> Result<()> {
     group.wait_redundant().await?;
     group.checksums(0, "d.t").await?;
     let query = "SELECT GROUP_CONCAT(name ORDER BY name) FROM d.t";

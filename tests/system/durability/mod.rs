@@ -8,6 +8,7 @@ mod backup_conflicts;
 mod bucket;
 mod cancelled_commits;
 mod conflicting_keys;
+mod damaged_relay_log;
 mod data_check;
 mod definitions;
 mod destructive_alters;

@@ -1,7 +1,7 @@
 //! Rebuilds end, even if the primary's binary log does not replay or rotates meanwhile.
 
 mod slow {
-    use anyhow::{Result, ensure};
+    use anyhow::{Context, Result, ensure};
     use shardline_tests::{UpCluster, released, sql, timing::HANG, wait};
 
     async fn start() -> Result<UpCluster> {
@@ -149,6 +149,56 @@ mod slow {
         diverge(&cluster).await?;
         wait_for_journal(&cluster, "the primary cannot read `d`.`cold`").await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.cold").await
+    }
+
+    /// Whether the first saved entry has the old data directory, and the extra transactions.
+    fn saved_files(cluster: &UpCluster) -> Result<[bool; 2]> {
+        let entry =
+            std::fs::read_dir(cluster.dir().join("saved"))?.next().context("an entry")??;
+        Ok(["data/d/t.ibd", "transactions.sql"].map(|it| entry.path().join(it).exists()))
+    }
+
+    async fn write_on_replica(cluster: &UpCluster) -> Result<()> {
+        wait_for_row(cluster, "s1-r1", "SELECT COUNT(*) FROM d.t").await?;
+        let errant = "/*!80000 SET GLOBAL read_only = 0 */ /*M! SET gtid_domain_id = 42 */; CREATE DATABASE errant";
+        sql::run(&mut cluster.connect_shard("s1-r1").await?, &[errant]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_old_directory_stays_until_the_replica_has_caught_up() -> Result<()> {
+        let mut cluster = start().await?;
+        // A replay of the binlog spends five seconds here.
+        let slow = ["SET binlog_format = STATEMENT", "INSERT INTO d.t VALUES (1, SLEEP(5))"];
+        sql::run(&mut cluster.connect_shard("s1").await?, &slow).await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await?;
+        write_on_replica(&cluster).await?;
+        wait_for_journal(&cluster, "was rebuilt from").await?;
+        let [is_kept, _] = saved_files(&cluster)?;
+        if !is_kept {
+            sql::value(&mut cluster.connect_shard("s1-r1").await?, "SELECT 1 FROM d.t").await?;
+        }
+        wait::until("only the transactions remain", HANG, || async {
+            ensure!(saved_files(&cluster)? == [false, true]);
+            Ok(())
+        })
+        .await?;
+
+        cluster.stop().await?;
+        std::fs::write(cluster.dir().join("run.json"), "")?;
+        cluster.restart(&[]).await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_whole_replica_is_saved_if_a_table_of_the_primary_is_locked() -> Result<()> {
+        let cluster = start().await?;
+        let mut holder = cluster.connect_shard("s1").await?;
+        sql::run(&mut holder, &["LOCK TABLES d.t WRITE"]).await?;
+        write_on_replica(&cluster).await?;
+        wait_for_journal(&cluster, "was rebuilt from").await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) FROM d.t").await?;
+        ensure!(saved_files(&cluster)? == [true, false]);
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

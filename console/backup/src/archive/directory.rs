@@ -15,7 +15,7 @@ use shardline_model::{
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -65,6 +65,19 @@ fn read_tail(mut file: &File) -> io::Result<Vec<u8>> {
     let (length, mut end) = (file.metadata()?.len(), Vec::new());
     file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
     file.read_to_end(&mut end).map(|_| end)
+}
+
+/// Appends a line, after ending one that a power cut or a full disk has left unfinished.
+fn append_line(path: &Path, mut line: Vec<u8>) -> io::Result<()> {
+    let mut file =
+        OpenOptions::new().create(true).read(true).append(true).mode(0o600).open(path)?;
+    let mut last = *b"\n";
+    file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+    if last != *b"\n" {
+        line.insert(0, b'\n');
+    }
+    line.push(b'\n');
+    file.write_all(&line)
 }
 
 fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
@@ -312,12 +325,9 @@ impl ArchiveDir {
     pub(super) fn add_points(&self, points: &[RecoveryPoint]) -> Result<(), OperationError> {
         for point in points {
             let path = self.points_file(point.at_ms / DAY_MS);
-            let mut line = checked_json::encode(point)
+            let line = checked_json::encode(point)
                 .map_err(|error| OperationError::failed("record", error.to_string()))?;
-            line.push(b'\n');
-            let open = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
-            let written = open.and_then(|mut file| file.write_all(&line));
-            written.map_err(|error| failed("write", &path, &error))?;
+            append_line(&path, line).map_err(|error| failed("write", &path, &error))?;
         }
         Ok(())
     }
@@ -544,7 +554,7 @@ mod tests {
     fn torn_lines_hide_no_other_point() {
         let folder = tempfile::tempdir().expect("folder");
         let place = ArchiveDir::at(folder.path()).expect("a place");
-        fs::write(place.points_file(0), b"{\"at_\xff\0\n").expect("written");
+        fs::write(place.points_file(0), b"{\"at_\xff\0\n{\"at").expect("written");
         fs::write(place.points_file(1), b"").expect("written");
         place.add_points(&[(5, 0), (9, 5)].map(point)).expect("stored");
 
