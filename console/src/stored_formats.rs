@@ -41,7 +41,7 @@ fn no_stored_type_changes_without_a_new_version() {
         archive::BaseDump,
         archive::RecoveryPoint,
     )>();
-    layout::check("archive", archive::FORMAT, &archive);
+    layout::check("archive", archive::LAYOUT, &archive);
     layout::check("catalog-copy", 1, &format!("{}\n", crate::catalog_copy::table::CREATE));
     let timelines =
         Walker::json(&[]).layout::<(timeline::TimelineHistory, timeline::SequenceCheck)>();

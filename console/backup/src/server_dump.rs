@@ -75,6 +75,18 @@ pub async fn dump(
     Ok(position)
 }
 
+/// Reads the definitions that a dump needs.
+///
+/// # Errors
+/// One is unreadable, so that a dump would fail.
+pub async fn check_definitions(
+    address: &ServerAddress,
+    account: &Account,
+    catalog: &Catalog,
+) -> Result<(), OperationError> {
+    Schema::read(&mut Source::open(address, account).await?, catalog).await.map(drop)
+}
+
 /// Writes a dump as a script for the command-line client. Blocks the thread.
 ///
 /// # Errors

@@ -1,6 +1,7 @@
 //! Deletes saved data after its time. While a shard has no verified primary, that may be its last copy.
 
 use crate::Supervisor;
+use shardline_model::retention_clock::RetentionClock;
 use std::{sync::Arc, time::Duration};
 
 const INTERVAL: Duration = Duration::from_secs(3_600);
@@ -13,7 +14,8 @@ impl Supervisor {
             if let Some(saved) = self.saved.get().cloned()
                 && self.has_verified_primaries().await
             {
-                tokio::task::spawn_blocking(move || saved.expire(shardline_base::unix_s()));
+                let now = RetentionClock::of(&self.catalog()).earliest(shardline_base::unix_s());
+                tokio::task::spawn_blocking(move || saved.expire(now));
                 tokio::time::sleep(INTERVAL).await;
             }
             tokio::time::sleep(RETRY_PAUSE).await;

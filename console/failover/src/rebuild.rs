@@ -17,12 +17,14 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, place},
 };
+use shardline_backup::server_dump::check_definitions;
 use shardline_local::{
     saved::{KEEP_DAYS, SavedData, delete_data_directory},
     servers::LocalShards,
 };
 use shardline_model::{
     catalog::{ServerAddress, Shard},
+    retention_clock::RetentionClock,
     supervision::{FailoverPolicy, NoteKind},
 };
 use std::{
@@ -225,6 +227,13 @@ impl Rebuild {
             replica.execute("SET SESSION wait_timeout = 604800").await?;
             coverage = readable::check(supervisor.member(&shard.primary)).await?;
         }
+        if has_data && !replays_log && replica.dialect == Dialect::Mariadb {
+            let catalog = supervisor.catalog();
+            tokio::select! {
+                checked = check_definitions(&shard.primary, &replica.account, &catalog) => checked?,
+                never = break_deadlocks(supervisor.member(&shard.primary)) => match never {},
+            }
+        }
         let salvage = self.save(&mut replica, coverage).await?;
 
         let kept = match &salvage {
@@ -290,7 +299,10 @@ impl Rebuild {
     }
 
     fn create_entry(&self) -> Result<PathBuf, OperationError> {
-        self.saved.create(&format!("{}-{}", self.shard.name, self.name))
+        self.saved.create(
+            &format!("{}-{}", self.shard.name, self.name),
+            RetentionClock::of(&self.supervisor.catalog()),
+        )
     }
 
     /// Stops the replica's replication, and saves what the primary may lack.

@@ -8,6 +8,7 @@ use shardline_local::saved::KEEP_DAYS;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, Table, TableKind},
     predicate::owner_sql,
+    retention_clock::RetentionClock,
     sql::quote_identifier,
     supervision::NoteKind,
 };
@@ -59,7 +60,12 @@ impl Supervisor {
         let entry = format!("{}-{}", shard.name, self.saved_files.fetch_add(1, Ordering::Relaxed));
         let no_place =
             || OperationError::precondition("disk", "this process has no directory for saved data");
-        let path = self.saved.get().ok_or_else(no_place)?.create(&entry)?.join(file);
+        let path = self
+            .saved
+            .get()
+            .ok_or_else(no_place)?
+            .create(&entry, RetentionClock::of(&self.catalog()))?
+            .join(file);
         let account = self.account.clone();
         write_durably(&path, move |file| {
             servers.iter().try_for_each(|server| write_rows(server, &account, &selections, &file))

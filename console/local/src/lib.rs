@@ -7,6 +7,7 @@ pub mod account;
 pub mod program;
 pub mod template;
 
+mod binlog_expiry;
 pub mod child;
 pub mod settings;
 

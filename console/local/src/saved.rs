@@ -1,6 +1,7 @@
 //! The directory that keeps data from erased servers for a limited time.
 
 use shardline_admin::error::OperationError;
+use shardline_model::retention_clock::RetentionClock;
 use std::{
     fs::{self, DirBuilder, File},
     io,
@@ -31,9 +32,11 @@ impl SavedData {
     ///
     /// # Errors
     /// The directory cannot be created.
-    pub fn create(&self, server: &str) -> Result<PathBuf, OperationError> {
+    pub fn create(&self, server: &str, clock: RetentionClock) -> Result<PathBuf, OperationError> {
         let server = server.replace(|it: char| !it.is_alphanumeric() && it != '.', "-");
-        let path = self.root.join(format!("{server}{TIME_MARK}{}", shardline_base::unix_s()));
+        let times = clock.latest(shardline_base::unix_s())..u64::MAX;
+        let mut paths = times.map(|time| self.root.join(format!("{server}{TIME_MARK}{time}")));
+        let path = paths.find(|it| !it.exists()).unwrap_or_default();
         let create = || {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.root)?;
             DirBuilder::new().mode(0o700).create(&path)?;
@@ -102,7 +105,7 @@ mod tests {
     fn expire_deletes_only_old_entries_of_its_own() {
         let root = tempfile::tempdir().expect("a directory");
         let saved = SavedData::at(root.path());
-        let entry = saved.create("s1-../db:3306").expect("an entry");
+        let entry = saved.create("s1-../db:3306", RetentionClock::default()).expect("an entry");
         assert_eq!(entry.parent(), Some(root.path()));
         fs::create_dir(root.path().join("keep-1")).expect("a directory");
         saved.expire(shardline_base::unix_s() + (KEEP_DAYS - 1) * 86_400);

@@ -15,6 +15,7 @@ use shardline_admin::{
 };
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_model::catalog::ServerAddress;
+use shardline_model::retention_clock::RetentionClock;
 use std::{
     collections::BTreeMap,
     fs,
@@ -321,7 +322,12 @@ impl LocalShards {
     ///
     /// # Errors
     /// The cluster directory cannot be written.
-    pub async fn remove(&self, name: &str, keeps_data: bool) -> Result<(), OperationError> {
+    pub async fn remove(
+        &self,
+        name: &str,
+        keeps_data: bool,
+        clock: RetentionClock,
+    ) -> Result<(), OperationError> {
         let mut servers = self.servers.lock().await;
         let mut state = self.state()?;
         if !state.shards.iter().any(|shard| shard.name == name) {
@@ -340,7 +346,8 @@ impl LocalShards {
             self.folder.publish(&run).map_err(failed)?;
         }
         gone.iter().try_for_each(|server| {
-            let keep_in = keeps_data.then(|| self.saved_data().create(&server.name)).transpose()?;
+            let keep_in =
+                keeps_data.then(|| self.saved_data().create(&server.name, clock)).transpose()?;
             self.keep_data(&server.name, keep_in.as_deref())?;
             self.remove_files(&server.name)
         })

@@ -85,7 +85,7 @@ impl ServerSettings {
                 // Row events replicate any function correctly.
                 "--log-bin-trust-function-creators=ON".to_owned(),
                 "--max-binlog-size=128M".to_owned(),
-                "--binlog-expire-logs-seconds=259200".to_owned(),
+                format!("--binlog-expire-logs-seconds={}", crate::binlog_expiry::RETENTION_S),
                 "--character-set-server=utf8mb4".to_owned(),
                 "--collation-server=utf8mb4_general_ci".to_owned(),
                 "--max-allowed-packet=256M".to_owned(),

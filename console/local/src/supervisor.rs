@@ -150,6 +150,7 @@ impl Supervisor {
             .map_err(LocalError::file("open", path))?;
         let replicated = *self.replicated.borrow();
         let settings = ServerSettings { replicated, ..self.settings.clone() };
+        settings.postpone_binlog_expiry()?;
         let zone = self.zone_files.iter().find_map(|file| file.canonicalize().ok());
         self.spawner
             .spawn(ChildCommand {

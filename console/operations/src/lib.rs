@@ -12,6 +12,7 @@ pub mod bundle;
 pub mod cdc;
 pub mod policies;
 pub mod recycle_bin;
+mod retention;
 mod rotation;
 mod unique_keys;
 pub mod zones;
@@ -194,13 +195,15 @@ impl Operations {
         self.monitoring.certificates.lock().push(path);
     }
 
-    /// Records job history, tidies up after reshards and runs data checks, until `stop`.
+    /// Records job history, tidies up after reshards, runs data checks and guards retention, until `stop`.
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
         tokio::join!(
             stop.or(self.rebalancing.follow_jobs()),
             stop.or(self.localize_unique_keys()),
             stop.or(self.run_data_checks()),
             stop.or(self.watch_counters()),
+            stop.or(self.advance_retention_clock()),
+            stop.or(self.keep_undo_data()),
             stop.or(self.save_moved_rows())
         );
     }

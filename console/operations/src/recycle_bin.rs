@@ -11,6 +11,7 @@ use shardline_model::{
     change::Change,
     id::ShardId,
     recycle::{RECYCLED_MAX, RecycleBin, RecycleChange, RecyclePolicy, RecycledTable},
+    retention_clock::RetentionClock,
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
@@ -88,8 +89,9 @@ fn due(bin: &RecycleBin, now_unix_s: u64, is_short: bool) -> Vec<u64> {
     let tables = bin.tables.iter().enumerate();
     // The rows of a failed restore are in its backup.
     let is_useless = |it: &RecycledTable| it.is_purging || is_staged(&it.table.name);
-    let due =
-        tables.filter(|(at, it)| *at < surplus || is_useless(it) || expiry(bin, it) <= now_unix_s);
+    let is_expired =
+        |it: &RecycledTable| bin.policy.keep_hours == 0 || expiry(bin, it) <= now_unix_s;
+    let due = tables.filter(|(at, it)| *at < surplus || is_useless(it) || is_expired(it));
     due.map(|(_, table)| table.id).collect()
 }
 
@@ -238,7 +240,7 @@ impl Operations {
         let mut disks = servers.iter().filter(|it| is_used(&it.shard)).filter_map(|it| it.disk);
         let is_short =
             disks.any(|it| it.free < it.size / 100 * u64::from(bin.policy.free_percent_min));
-        for id in due(bin, unix_s(), is_short) {
+        for id in due(bin, RetentionClock::of(&catalog).earliest(unix_s()), is_short) {
             tracing::info!(id, is_short, "purging a table from the recycle bin");
             self.purge(id).await?;
         }

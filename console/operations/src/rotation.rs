@@ -17,6 +17,7 @@ use shardline_config::{
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Table},
     id::{ShardId, TableId},
+    retention_clock::RetentionClock,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_mysql::account::Account;
@@ -46,8 +47,13 @@ impl Operations {
     }
 
     async fn rotate_all(&self, expired: &mut Expired) {
-        let (catalog, today) =
-            (self.control.catalog(), Offset::UTC.to_datetime(Timestamp::now()).date());
+        let (catalog, now) = (self.control.catalog(), shardline_base::unix_s());
+        let [today, retention_day] =
+            [now, RetentionClock::of(&catalog).earliest(now)].map(|unix_s| {
+                Offset::UTC
+                    .to_datetime(Timestamp::from_second(unix_s.cast_signed()).unwrap_or_default())
+                    .date()
+            });
         self.control.prune_restored_tables(&catalog).await;
         expired.retain(|_, (day, _)| *day == today);
         for (table, rule) in Vec::from_iter(rotated_tables(&Rotations::of(&catalog), &catalog)) {
@@ -56,8 +62,8 @@ impl Operations {
             }
             let moved = self.move_ranges(&catalog, table, rule, today).await;
             let cutoff = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok());
-            let cutoff =
-                cutoff.and_then(|kept| schedule::start(rule.every, today, -i32::from(kept)));
+            let cutoff = cutoff
+                .and_then(|kept| schedule::start(rule.every, retention_day, -i32::from(kept)));
             let mut deleted = Ok(false);
             if let Some(cutoff) = cutoff.filter(|it| expired.get(&table.id) != Some(&(today, *it)))
             {

@@ -2,10 +2,8 @@
 
 use super::arguments::UpArguments;
 use crate::up::{cluster::Cluster, detach, plan::UpOptions, summary};
-use shardline_admin::{
-    exit::{ExitReason, Failure},
-    time::parse_ms,
-};
+use shardline_admin::exit::{ExitReason, Failure};
+use shardline_backup::archive::point_index::RecoveryTarget;
 use shardline_backup::{archive::restore::RecoveryPlan, logical::losses::unfinished_imports};
 use shardline_config as config;
 use shardline_local::{
@@ -75,14 +73,14 @@ fn find_recovery_point(arguments: &UpArguments) -> Result<Option<RecoveryPlan>, 
     let folder = std::path::absolute(folder).map_err(|error| {
         Failure::new(ExitReason::Usage, format!("{}: {error}", folder.display()))
     })?;
-    let at_ms = match arguments.at.as_deref() {
-        Some(text) => Some(parse_ms(text).ok_or_else(|| {
+    let target = match arguments.at.as_deref() {
+        Some(text) => Some(RecoveryTarget::parse(text).ok_or_else(|| {
             Failure::new(ExitReason::Usage, format!("invalid time '{text}' for --at"))
                 .hint("use a UTC time such as \"2026-11-21 14:05:00\"")
         })?),
         None => None,
     };
-    let plan = RecoveryPlan::find(&folder, at_ms)?;
+    let plan = RecoveryPlan::find(&folder, target)?;
     for loss in unfinished_imports(&plan.catalog, &[]) {
         eprintln!("warning: not in the archive: {loss}");
     }

@@ -255,6 +255,7 @@ pub fn exec_server(name: &str) -> Failure {
                 .map_err(shardline_local::LocalError::file("create", folder))?;
         }
         Template::prepare(&programs, &settings.data_dir, &account, &EVERYWHERE, &[])?;
+        settings.postpone_binlog_expiry()?;
         let mut command = Command::new(&programs.server);
         command.args(settings.arguments(&programs));
         Ok(command)

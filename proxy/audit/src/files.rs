@@ -3,13 +3,14 @@
 
 use crate::chain::Chain;
 use serde::{Deserialize, Serialize};
+use shardline_model::retention_clock::RetentionClock;
 use shardline_policy::SqlAuditPolicy;
 use std::{
     fs::{self, File, OpenOptions},
     io,
     os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    time::Duration,
+    time::SystemTime,
 };
 
 const PREFIX: &str = "sql-audit-";
@@ -139,17 +140,23 @@ impl AuditDirectory {
     }
 
     /// Deletes the files that are too old or too many, but never the newest.
-    pub(crate) fn purge(&self, policy: &SqlAuditPolicy) -> io::Result<()> {
-        let (keep, mut bytes) = (Duration::from_secs(policy.keep_days * 86_400), 0);
-        let mut expired = Vec::new();
-        for (age, path) in list(&self.path)?.into_iter().rev().enumerate() {
-            let facts = fs::metadata(&path)?;
-            bytes += facts.len();
-            let is_old = facts.modified()?.elapsed().is_ok_and(|since| since > keep);
-            if age > 0 && (is_old || bytes > policy.max_mib << 20 || !expired.is_empty()) {
-                expired.push(path);
+    pub(crate) fn purge(&self, policy: &SqlAuditPolicy, clock: RetentionClock) -> io::Result<()> {
+        let unix_s = |time: SystemTime| {
+            time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
+        };
+        let cutoff =
+            clock.earliest(unix_s(SystemTime::now())).saturating_sub(policy.keep_days * 86_400);
+        let paths = list(&self.path)?;
+        let mut files = paths.iter().map(fs::metadata).collect::<io::Result<Vec<_>>>()?;
+        let mut bytes: u64 = files.iter().map(fs::Metadata::len).sum();
+        files.pop();
+        for (path, file) in paths.iter().zip(files) {
+            if unix_s(file.modified()?) >= cutoff && bytes <= policy.max_mib << 20 {
+                break;
             }
+            fs::remove_file(path)?;
+            bytes -= file.len();
         }
-        expired.iter().rev().try_for_each(fs::remove_file)
+        Ok(())
     }
 }

@@ -15,6 +15,7 @@ pub use statement::{Actor, AuditedStatement, Outcome};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use serde::{Deserialize, Serialize};
+use shardline_model::retention_clock::RetentionClock;
 use shardline_policy::{AuditFailure, SqlAuditPolicy};
 use std::{
     path::PathBuf,
@@ -64,6 +65,7 @@ struct Buffer {
 pub struct SqlAudit {
     directory: Option<PathBuf>,
     policy: Mutex<Arc<SqlAuditPolicy>>,
+    clock: Mutex<RetentionClock>,
     buffer: Mutex<Buffer>,
     wake: Notify,
     is_failing: AtomicBool,
@@ -80,6 +82,7 @@ impl SqlAudit {
         Self {
             directory,
             policy: Mutex::default(),
+            clock: Mutex::default(),
             buffer: Mutex::default(),
             wake: Notify::new(),
             is_failing: AtomicBool::new(false),
@@ -98,6 +101,17 @@ impl SqlAudit {
                 statement::write_event(line, "policy", &format!(r#""policy":{policy}"#))
             });
         }
+    }
+
+    /// Sets the clock by which files expire.
+    pub fn set_retention_clock(&self, clock: RetentionClock) {
+        *self.clock.lock() = clock;
+    }
+
+    fn writer(&self) -> parking_lot::MutexGuard<'_, Writer> {
+        let mut writer = self.writer.lock();
+        writer.clock = *self.clock.lock();
+        writer
     }
 
     /// Whether what would be audited must be rejected, because it cannot be recorded.
@@ -134,7 +148,7 @@ impl SqlAudit {
 
     /// Writes the buffered entries. Blocks; returns whether it succeeded.
     pub fn flush(&self) -> bool {
-        let (policy, mut writer) = (self.policy.lock().clone(), self.writer.lock());
+        let (policy, mut writer) = (self.policy.lock().clone(), self.writer());
         let take = || std::mem::take(&mut *self.buffer.lock());
         let written = writer.write(&policy, self.directory.as_deref(), take);
         let mut status = self.status.lock();
@@ -155,8 +169,7 @@ impl SqlAudit {
             if purged.elapsed() >= PURGE_PAUSE {
                 let (audit, policy) = (self.clone(), self.policy.lock().clone());
                 // A panic is reported by the runtime.
-                let _ =
-                    tokio::task::spawn_blocking(move || audit.writer.lock().purge(&policy)).await;
+                let _ = tokio::task::spawn_blocking(move || audit.writer().purge(&policy)).await;
                 purged = Instant::now();
             }
             if tokio::time::timeout(PURGE_PAUSE, self.wake.notified()).await.is_err() {

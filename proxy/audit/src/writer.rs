@@ -7,11 +7,13 @@ use crate::{
     statement::write_event,
     syslog::Syslog,
 };
+use shardline_model::retention_clock::RetentionClock;
 use shardline_policy::SqlAuditPolicy;
 use std::{io, path::Path};
 
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
+    pub(crate) clock: RetentionClock,
     chain: Chain,
     directory: Option<AuditDirectory>,
     /// The connection, and the policy's text for it.
@@ -65,12 +67,12 @@ impl Writer {
                 io::Error::other("the proxy has no audit directory; start it with --sql-audit-dir")
             };
             let (directory, chain) = AuditDirectory::open(path.ok_or_else(missing)?)?;
-            directory.purge(policy)?;
+            directory.purge(policy, self.clock)?;
             (self.directory, self.chain) = (Some(directory), chain.unwrap_or(self.chain));
         }
         let Some(directory) = &mut self.directory else { return Ok(()) };
         if self.unwritten.is_empty() && directory.needs_file(policy) {
-            directory.purge(policy)?;
+            directory.purge(policy, self.clock)?;
             directory.begin_file(self.chain.seq + 1)?;
             self.chain_event(policy, "start", &self.chain.start_fields());
         }
@@ -119,7 +121,7 @@ impl Writer {
 
     /// Applies the retention.
     pub(crate) fn purge(&self, policy: &SqlAuditPolicy) {
-        if let Some(Err(error)) = self.directory.as_ref().map(|it| it.purge(policy)) {
+        if let Some(Err(error)) = self.directory.as_ref().map(|it| it.purge(policy, self.clock)) {
             tracing::warn!(%error, "cannot delete old SQL audit files");
         }
     }

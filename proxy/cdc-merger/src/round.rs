@@ -23,6 +23,7 @@ use shardline_model::{
     binlog::BinlogSettings,
     catalog::Catalog,
     id::{Epoch, ShardId},
+    retention_clock::RetentionClock,
 };
 use shardline_mysql::{connection::Error, stream::BinlogStream};
 use std::time::Duration;
@@ -247,8 +248,8 @@ impl Merger {
         let (Some(tail), deadline) = (self.writer.tail, Instant::now() + ROUND) else {
             return Ok(false);
         };
-        while let Some(file) = retention::expired(&self.settings, &self.closed, tail.file, unix_s())
-        {
+        let now = RetentionClock::of(&self.binlog.meta.catalog()).earliest(unix_s());
+        while let Some(file) = retention::expired(&self.settings, &self.closed, tail.file, now) {
             if Instant::now() >= deadline {
                 return Ok(true);
             }

@@ -11,6 +11,7 @@ use shardline_model::{
     change::Change,
     global_index::GlobalIndex,
     recycle::{RECYCLED_MAX, RecycleChange, RecycledTable},
+    retention_clock::RetentionClock,
     schema::ApplyDetection,
     sql::{quote_identifier, quote_qualified},
     swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep},
@@ -118,7 +119,7 @@ pub fn keep_rows(
         attachments: Attachments { referencing: Vec::new(), ..attachments },
         shards: catalog.shards.keys().copied().filter(|it| !catalog.is_joining(*it)).collect(),
         was_truncated,
-        since_unix_s: unix_s,
+        since_unix_s: RetentionClock::of(catalog).latest(unix_s),
         is_purging: false,
     };
     wanted.changes.push(Change::Recycle(Requires, RecycleChange::Put(Arc::new(entry))));

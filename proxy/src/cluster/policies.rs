@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use shardline_accounts::login::{CatalogUsers, LoginAttempt, PEER_USER};
 use shardline_audit::Actor;
 use shardline_base::Shutdown;
+use shardline_model::retention_clock::RetentionClock;
 use shardline_stats::DIGEST_STEP_S;
 use shardline_wire::server::AcceptError;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -20,6 +21,7 @@ pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
         let mut epochs = shared.meta.subscribe();
         loop {
             let policies = shared.governor.policies(&shared.meta.catalog());
+            shared.audit.set_retention_clock(RetentionClock::of(&shared.meta.catalog()));
             shared.audit.configure(&policies.audit);
             if epochs.changed().await.is_err() {
                 return;

@@ -197,7 +197,7 @@ mod slow {
         fixture.insert().await?;
 
         fs::remove_file(&files(&archive.join("shard-1/log-1"), "binlog")?[1])?;
-        let error = RecoveryPlan::find(&archive, Some(fixture.points[2]));
+        let error = RecoveryPlan::find(&archive, Some(fixture.points[2].into()));
         ensure!(error.is_err_and(|it| it.code == "damaged"), "a gap in the binlog went unnoticed");
         fixture.insert().await?;
 
@@ -312,7 +312,7 @@ mod slow {
         .await?;
         let first_s =
             json(&fixture.cluster, &["backup", "archive", "show"]).await?["first_unix_s"].as_u64();
-        RecoveryPlan::find(&fixture.archive(), Some(first_s.context("no time")? * 1_000))?;
+        RecoveryPlan::find(&fixture.archive(), Some((first_s.context("no time")? * 1_000).into()))?;
         fixture.insert().await?;
         fixture.recover(3).await.map(drop)
     }
@@ -364,7 +364,10 @@ mod slow {
             json(&fixture.cluster, &["backup", "archive", "set", "--encrypt-for", &public]).await?;
             wait::until("the new generation is complete", LIMIT, async || {
                 let generation = files(&fixture.fetch().await?, "generation-")?.pop();
-                Ok(RecoveryPlan::find(&generation.context("none")?, Some(fixture.points[0]))?)
+                Ok(RecoveryPlan::find(
+                    &generation.context("none")?,
+                    Some(fixture.points[0].into()),
+                )?)
             })
             .await?;
         }

@@ -14,9 +14,9 @@ mod slow {
         std::fs::write(group.server(0, 2).folder().join("data/relay.index"), "")?;
         group.server(0, 2).restart().await?;
         group.wait_journal(0, "RESET REPLICA ALL").await?;
-        wait::until("the alarm", HANG * 2, || async {
-            let alarms = group.run("alarm list --json").await?;
-            ensure!(alarms.contains("replica_broken"), "{alarms}");
+        wait::until("the alarm", HANG, || async {
+            let alarms = group.run("alarm list").await?;
+            ensure!(alarms.contains("Replication broken"), "{alarms}");
             Ok(())
         })
         .await?;

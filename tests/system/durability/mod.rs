@@ -7,6 +7,7 @@ mod archived_triggers;
 mod backup_conflicts;
 mod bucket;
 mod cancelled_commits;
+mod clock_changes;
 mod conflicting_keys;
 mod damaged_relay_log;
 mod data_check;

@@ -151,6 +151,23 @@ mod slow {
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.cold").await
     }
 
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_is_kept_while_a_definition_cannot_be_copied() -> Result<()> {
+        let cluster = start().await?;
+        let stale = [
+            "CREATE TABLE d.part (i INT) ENGINE = MyISAM",
+            "CREATE TABLE d.merged (i INT) ENGINE = MERGE UNION = (d.part)",
+            "DROP TABLE d.part",
+            "CREATE TABLE d.last (i INT) ENGINE = MyISAM",
+        ];
+        sql::run(&mut cluster.connect_shard("s1").await?, &stale).await?;
+        diverge(&cluster).await?;
+        let reason =
+            if shardline_tests::server::is_mysql() { "not InnoDB" } else { "table d.merged" };
+        wait_for_journal(&cluster, reason).await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) FROM d.last").await
+    }
+
     /// Whether the first saved entry has the old data directory, and the extra transactions.
     fn saved_files(cluster: &UpCluster) -> Result<[bool; 2]> {
         let entry =

@@ -17,6 +17,7 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::ShardId,
+    retention_clock::RetentionClock,
 };
 use shardline_mysql::account::Account;
 use std::{
@@ -113,9 +114,14 @@ impl Archiver {
         let cluster = self.meta.catalog().cluster.clone();
         *self.health.lock() = ArchiverHealth::default();
         let keep_ms = u64::from(self.habits.keep_days) * DAY_MS;
+        let meta = self.meta.clone();
+        let cutoff_ms = move || {
+            (RetentionClock::of(&meta.catalog()).earliest(now_ms() / 1_000) * 1_000)
+                .saturating_sub(keep_ms)
+        };
         let copies = self.copies.take().map(|copies| {
             let (place, health) = (self.place.clone(), self.health.clone());
-            tokio::spawn(copies.run(place, cluster, keep_ms, health, stop.clone()))
+            tokio::spawn(copies.run(place, cluster, cutoff_ms.clone(), health, stop.clone()))
         });
         let (mut followers, mut points) = (BTreeMap::new(), PointRecorder::default());
         let (mut dumped, mut cleaned) = (BTreeSet::new(), None::<Instant>);
@@ -136,9 +142,9 @@ impl Archiver {
                 && purge.as_ref().is_none_or(tokio::task::JoinHandle::is_finished)
             {
                 cleaned = Some(Instant::now());
-                let place = self.place.clone();
+                let (place, cutoff_ms) = (self.place.clone(), cutoff_ms());
                 purge = Some(tokio::task::spawn_blocking(move || {
-                    if let Err(error) = purge_before(&place, now_ms().saturating_sub(keep_ms)) {
+                    if let Err(error) = purge_before(&place, cutoff_ms) {
                         tracing::warn!(%error, "keeping expired archive files");
                     }
                 }));

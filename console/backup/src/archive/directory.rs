@@ -2,7 +2,7 @@
 
 use super::{
     checked_json,
-    record::{ArchiveHeader, BaseDump, BinlogRun, DumpFormat, FORMAT, RecoveryPoint},
+    record::{ArchiveHeader, BaseDump, BinlogRun, DumpFormat, FORMAT},
 };
 use crate::logical::store::{check_absolute, failed};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -14,19 +14,11 @@ use shardline_model::{
 };
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    io::Write,
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
-/// Recovery points are stored in one file per day.
-pub(super) const DAY_MS: u64 = 86_400_000;
-/// How long a recovery point stays valid after a sample: the sampling interval plus a margin.
-const LOOK_MS: u64 = 2_500;
-/// Interval between recovery points on an idle cluster.
-pub(super) const STILL_MS: u64 = 5_000;
-/// Bytes searched for the first or the last point. A recovery point of 1,000 shards is smaller.
-const TAIL_BYTES: u64 = 1 << 20;
 const RECORD_BYTES_MAX: u64 = 1 << 30;
 /// The file that names what retention has removed, as a JSON array.
 const EXPIRED: &str = "expired";
@@ -61,26 +53,10 @@ fn read_record(path: &Path) -> Result<Vec<u8>, OperationError> {
     fs::read(path).map_err(|error| failed("read", path, &error))
 }
 
-fn read_tail(mut file: &File) -> io::Result<Vec<u8>> {
-    let (length, mut end) = (file.metadata()?.len(), Vec::new());
-    file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
-    file.read_to_end(&mut end).map(|_| end)
-}
-
-/// Appends a line, after ending one that a power cut or a full disk has left unfinished.
-fn append_line(path: &Path, mut line: Vec<u8>) -> io::Result<()> {
-    let mut file =
-        OpenOptions::new().create(true).read(true).append(true).mode(0o600).open(path)?;
-    let mut last = *b"\n";
-    file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
-    if last != *b"\n" {
-        line.insert(0, b'\n');
-    }
-    line.push(b'\n');
-    file.write_all(&line)
-}
-
-fn parse_record<T: DeserializeOwned>(path: &Path, text: &[u8]) -> Result<T, OperationError> {
+pub(super) fn parse_record<T: DeserializeOwned>(
+    path: &Path,
+    text: &[u8],
+) -> Result<T, OperationError> {
     checked_json::decode(text).map_err(|error| {
         OperationError::precondition("damaged", format!("{} is corrupt: {error}", path.display()))
     })
@@ -258,6 +234,17 @@ impl ArchiveDir {
         Ok(all)
     }
 
+    /// When a dump began, in Unix milliseconds. Its name is later if the clock has been ahead.
+    pub fn dump_time_ms(&self, shard: ShardId, base: &BaseDump) -> u64 {
+        let written = self.base_file(shard, base.began_ms).metadata();
+        base.began_ms.min(written.map_or(u64::MAX, |it| (it.mtime().unsigned_abs() + 1) * 1_000))
+    }
+
+    /// A name for a dump that begins now. Names only rise, whatever the clock does.
+    pub(super) fn next_dump(&self, shard: ShardId, now_ms: u64) -> u64 {
+        now_ms.max(numbered(&self.shard(shard), "dump-", ".json").pop().map_or(0, |it| it + 1))
+    }
+
     pub(super) fn base_file(&self, shard: ShardId, began_ms: u64) -> PathBuf {
         self.shard(shard).join(format!("dump-{began_ms}.json"))
     }
@@ -317,150 +304,6 @@ impl ArchiveDir {
         parse_record(&path, &text)
     }
 
-    pub(super) fn points_file(&self, day: u64) -> PathBuf {
-        self.root.join(format!("points-{day}.jsonl"))
-    }
-
-    /// Appends recovery points, which must be ordered oldest first.
-    pub(super) fn add_points(&self, points: &[RecoveryPoint]) -> Result<(), OperationError> {
-        for point in points {
-            let path = self.points_file(point.at_ms / DAY_MS);
-            let line = checked_json::encode(point)
-                .map_err(|error| OperationError::failed("record", error.to_string()))?;
-            append_line(&path, line).map_err(|error| failed("write", &path, &error))?;
-        }
-        Ok(())
-    }
-
-    /// Reads a day's recovery points, oldest first. Truncated lines are skipped.
-    pub(super) fn points(&self, day: u64) -> Result<Vec<RecoveryPoint>, OperationError> {
-        let path = self.points_file(day);
-        let file = match File::open(&path) {
-            Ok(file) => file,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(failed("open", &path, &error)),
-        };
-        let mut points = Vec::new();
-        let mut follows_damage = false;
-        for line in BufReader::new(file).split(b'\n') {
-            let line = line.map_err(|error| failed("read", &path, &error))?;
-            let mut point = checked_json::decode::<RecoveryPoint>(&line).ok();
-            // `seen_ms` is about the previous line.
-            point.iter_mut().filter(|_| follows_damage).for_each(|it| it.seen_ms = 0);
-            follows_damage = point.is_none();
-            points.extend(point);
-        }
-        Ok(points)
-    }
-
-    /// Reads the first and the last recovery point of a day.
-    pub(super) fn edges(
-        &self,
-        day: u64,
-    ) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
-        let path = self.points_file(day);
-        let read = || {
-            let (file, mut first) = (File::open(&path)?, Vec::new());
-            (&file).take(TAIL_BYTES).read_to_end(&mut first)?;
-            Ok((first, read_tail(&file)?))
-        };
-        let (first, end) = match read() {
-            Ok(read) => read,
-            Err(error) if io::Error::kind(&error) == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(failed("read", &path, &error)),
-        };
-        let parse = |line| checked_json::decode(line).ok();
-        let is_end = |byte: &u8| *byte == b'\n';
-        Ok(first.split(is_end).find_map(parse).zip(end.rsplit(is_end).find_map(parse)))
-    }
-
-    /// Reads the oldest and the newest recovery point.
-    ///
-    /// # Errors
-    /// An I/O error occurs.
-    pub fn ends(&self) -> Result<Option<(RecoveryPoint, RecoveryPoint)>, OperationError> {
-        let days = numbered(&self.root, "points-", ".jsonl");
-        // A power cut or a full disk can leave a day without a complete line.
-        let edges = || days.iter().filter_map(|day| self.edges(*day).transpose());
-        let (first, last) = (edges().next().transpose()?, edges().next_back().transpose()?);
-        Ok(first.zip(last).map(|((first, _), (_, last))| (first, last)))
-    }
-
-    /// Reads the newest recovery point.
-    ///
-    /// # Errors
-    /// There is none, or an I/O error occurs.
-    pub fn last(&self) -> Result<RecoveryPoint, OperationError> {
-        let ends = self.ends()?;
-        ends.map(|(_, last)| last).ok_or_else(|| {
-            let message = format!("{} has no recovery points yet", self.root.display());
-            OperationError::precondition("no_moment", message)
-        })
-    }
-
-    /// Fails if the newest recovery point is corrupt, so that `intact` is not the latest time. An
-    /// unfinished line is no damage.
-    pub(super) fn check_last_point(&self, intact: &RecoveryPoint) -> Result<(), OperationError> {
-        let Some(day) = numbered(&self.root, "points-", ".jsonl").pop() else { return Ok(()) };
-        let path = self.points_file(day);
-        let file = File::open(&path).map_err(|error| failed("open", &path, &error))?;
-        let end = read_tail(&file).map_err(|error| failed("read", &path, &error))?;
-        let Some(line) = end.rsplit(|byte| *byte == b'\n').nth(1) else { return Ok(()) };
-        let time = shardline_admin::time::format_utc(intact.at_ms.div_ceil(1_000));
-        let hint = format!("recover to the last intact point with --at {time}");
-        parse_record::<RecoveryPoint>(&path, line).map(drop).map_err(|error| error.hint(hint))
-    }
-
-    /// Finds the last recovery point at or before `at_ms`.
-    ///
-    /// # Errors
-    /// There is none, `at_ms` falls in a gap between samples, or an I/O error occurs.
-    pub fn point(&self, at_ms: u64) -> Result<RecoveryPoint, OperationError> {
-        let day = at_ms / DAY_MS;
-        let mut around = Vec::new();
-        for day in day.saturating_sub(1)..=day + 1 {
-            around.extend(self.points(day)?);
-        }
-        let next = around.partition_point(|point| point.at_ms <= at_ms);
-        let (seen_ms, next_ms) = around.get(next).map(|next| (next.seen_ms, next.at_ms)).unzip();
-        let mut found = next.checked_sub(1).map(|place| around.swap_remove(place));
-        let seen = |point: &RecoveryPoint| {
-            // A later time is about a point that was lost. The first sample of a process has none.
-            let seen_ms = seen_ms.filter(|it| *it <= point.at_ms + STILL_MS);
-            at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS
-        };
-        if let Some(point) = found.take_if(|point| seen(point)) {
-            return Ok(point);
-        }
-        let wanted = shardline_admin::time::format_utc(at_ms / 1_000);
-        let message = format!("{} has no recovery point for {wanted}", self.root.display());
-        let error = OperationError::precondition("no_moment", message);
-        let text = |ms: u64| shardline_admin::time::format_utc(ms.div_ceil(1_000));
-        Err(match (found, next_ms, self.ends()?) {
-            (Some(before), Some(next_ms), _) => {
-                let (before, next) = (text(before.at_ms), text(next_ms));
-                error.hint(format!("the archive has a gap between {before} and {next}"))
-            }
-            (_, _, Some((first, last))) => error.hint(format!(
-                "the archive covers {} to {}",
-                text(first.at_ms),
-                text(last.at_ms)
-            )),
-            (_, _, None) => error.hint("the archive has no recovery points yet"),
-        })
-    }
-
-    /// Finds the last recovery point at or before `at_ms`, however long before.
-    pub(super) fn point_before(&self, at_ms: u64) -> Result<Option<RecoveryPoint>, OperationError> {
-        let days = numbered(&self.root, "points-", ".jsonl");
-        for day in days.into_iter().rev().filter(|day| *day <= at_ms / DAY_MS) {
-            if let Some(point) = self.points(day)?.into_iter().rfind(|it| it.at_ms <= at_ms) {
-                return Ok(Some(point));
-            }
-        }
-        Ok(None)
-    }
-
     /// The files that retention has removed, as paths below the root.
     pub(super) fn expired(&self) -> Vec<String> {
         let path = self.root.join(EXPIRED);
@@ -498,10 +341,6 @@ impl ArchiveDir {
 mod tests {
     use super::*;
 
-    fn point((at_ms, seen_ms): (u64, u64)) -> RecoveryPoint {
-        RecoveryPoint { at_ms, seen_ms, ..RecoveryPoint::default() }
-    }
-
     #[test]
     fn a_repeated_epoch_replaces_no_catalog() {
         let folder = tempfile::tempdir().expect("folder");
@@ -514,56 +353,6 @@ mod tests {
         }
         for (_, name, number) in all {
             assert_eq!(place.catalog(number).expect("kept").cluster, name);
-        }
-    }
-
-    #[test]
-    fn a_moment_is_the_last_point_before_it() {
-        let folder = tempfile::tempdir().expect("folder");
-        let place = ArchiveDir::at(folder.path()).expect("a place");
-        assert_eq!(
-            place.point(1).expect_err("none").hint.as_deref(),
-            Some("the archive has no recovery points yet")
-        );
-        let day = DAY_MS;
-        let points = [(day - 500, 0), (day + 500, day - 500), (day + 9_000, day + 4_000)];
-        place.add_points(&points.map(point)).expect("kept");
-        let found = |at_ms: u64| place.point(at_ms).map(|point| point.at_ms).ok();
-        assert_eq!(found(day + 499), Some(day - 500));
-        assert_eq!(found(day + 500), Some(day + 500));
-        assert_eq!(found(day + 4_900), Some(day + 500), "nothing happened until then");
-        assert_eq!(found(day + 8_000), None, "nobody looked");
-        assert_eq!(found(day + 9_900), Some(day + 9_000));
-        assert_eq!(found(day + 20_000), None, "behind the last");
-        place.add_points(&[point((day + 30_000, 0))]).expect("kept");
-        assert_eq!(found(day + 9_000), Some(day + 9_000), "also when nobody looked for long");
-        assert_eq!(found(day - 501), None, "before the first");
-    }
-
-    #[test]
-    fn a_lost_day_is_a_gap() {
-        let folder = tempfile::tempdir().expect("folder");
-        let place = ArchiveDir::at(folder.path()).expect("a place");
-        place
-            .add_points(&[(DAY_MS - 1, 0), (2 * DAY_MS, 2 * DAY_MS - 1)].map(point))
-            .expect("stored");
-        assert_eq!(place.point(DAY_MS + 60_000).expect_err("a gap").code, "no_moment");
-    }
-
-    #[test]
-    fn torn_lines_hide_no_other_point() {
-        let folder = tempfile::tempdir().expect("folder");
-        let place = ArchiveDir::at(folder.path()).expect("a place");
-        fs::write(place.points_file(0), b"{\"at_\xff\0\n{\"at").expect("written");
-        fs::write(place.points_file(1), b"").expect("written");
-        place.add_points(&[(5, 0), (9, 5)].map(point)).expect("stored");
-
-        assert_eq!(place.ends().expect("read"), Some((point((5, 0)), point((9, 5)))));
-        assert_eq!(place.point(6).expect("found").at_ms, 5);
-
-        for (line, is_intact) in [("{\"at", true), ("{\"at\n", false)] {
-            fs::write(place.points_file(1), line).expect("written");
-            assert_eq!(place.check_last_point(&point((9, 5))).is_ok(), is_intact);
         }
     }
 

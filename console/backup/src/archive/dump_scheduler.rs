@@ -139,7 +139,9 @@ impl DumpScheduler {
         // The dumps of earlier releases, which have no such file, round FLOAT values.
         if loss > state.loss
             || newest.is_some_and(|it| !self.place.environment(id, it.began_ms).exists())
-            || newest.is_none_or(|it| now_ms().saturating_sub(it.began_ms) >= self.every_ms)
+            || newest.is_none_or(|it| {
+                now_ms().abs_diff(self.place.dump_time_ms(id, it)) >= self.every_ms
+            })
         {
             if !self.is_current(&shard, run).await? {
                 return Ok(());
@@ -229,7 +231,7 @@ impl DumpScheduler {
         run: &BinlogRun,
         is_first: bool,
     ) -> Result<(), OperationError> {
-        let (id, began_ms) = (shard.id, now_ms());
+        let (id, began_ms) = (shard.id, self.place.next_dump(shard.id, now_ms()));
         let mut source = self.choose_source(shard, run).await?;
         let kit = Toolset::of(&mut source.server).await?;
         let is_physical =

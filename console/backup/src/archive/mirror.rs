@@ -153,12 +153,12 @@ pub(super) async fn read_index(
 }
 
 impl ArchiveMirror {
-    /// Uploads new data periodically until shutdown. `keep_ms` is the retention period.
+    /// Uploads new data periodically until shutdown. `cutoff_ms` gives the start of the retention period.
     pub async fn run(
         self,
         place: ArchiveDir,
         cluster: String,
-        keep_ms: u64,
+        cutoff_ms: impl Fn() -> u64,
         health: Arc<Mutex<ArchiverHealth>>,
         stop: Shutdown,
     ) {
@@ -166,7 +166,7 @@ impl ArchiveMirror {
         health.lock().uncopied_since_ms = Some(now_ms());
         while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
             let began = now_ms();
-            let copied = stop.or(self.round(&place, &cluster, keep_ms, &mut known)).await;
+            let copied = stop.or(self.round(&place, &cluster, cutoff_ms(), &mut known)).await;
             let Some(copied) = copied else { return };
             let mut health = health.lock();
             match copied {
@@ -212,7 +212,7 @@ impl ArchiveMirror {
         &self,
         place: &ArchiveDir,
         cluster: &str,
-        keep_ms: u64,
+        cutoff_ms: u64,
         known: &mut Option<MirrorState>,
     ) -> Result<(), OperationError> {
         known.take_if(|state| state.listed.elapsed() >= LIST_PAUSE);
@@ -241,7 +241,7 @@ impl ArchiveMirror {
         let expired = place.expired().into_iter().filter(|it| !state.index.files.contains_key(it));
         let expired = expired.map(|file| state.current.path(&file)).collect();
         self.delete(expired, &mut state.chunks).await?;
-        self.expire_generations(place, state, now_ms().saturating_sub(keep_ms)).await
+        self.expire_generations(place, state, cutoff_ms).await
     }
 
     /// Lists the bucket, and chooses the newest generation that the directory continues, or a new

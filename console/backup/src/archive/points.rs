@@ -1,8 +1,9 @@
 //! Samples all shards' GTID positions, and records each sample once its binlogs are archived.
 
 use super::{
-    directory::{ArchiveDir, STILL_MS},
+    directory::ArchiveDir,
     follow::Follower,
+    point_index::STILL_MS,
     record::{RecoveryPoint, ShardPosition},
     recovered_catalog::essence,
 };
@@ -13,6 +14,7 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     id::{Epoch, ShardId},
+    retention_clock::RetentionClock,
 };
 use shardline_mysql::account::Account;
 use std::{
@@ -27,6 +29,8 @@ const ASK_MAX: Duration = Duration::from_millis(500);
 const VERIFY_INTERVAL_MS: u64 = 60_000;
 /// Maximum number of points waiting for their binlogs. The oldest are dropped.
 const WAITING_MAX: usize = 600;
+/// If the clock is set back by less, sampling waits until it has caught up.
+const SETBACK_MIN_MS: u64 = 2_000;
 
 /// Samples recovery points and queues them until their binlogs are archived.
 #[derive(Default)]
@@ -158,6 +162,23 @@ impl PointRecorder {
         mut point: RecoveryPoint,
         catalog: &Catalog,
     ) -> Result<(), OperationError> {
+        let (reset_ms, previous_ms) = match self.waiting.back().or(self.last.as_ref()) {
+            Some(previous) => previous.order(),
+            None => place.ends()?.map(|(_, last)| last.order()).unwrap_or_default(),
+        };
+        point.clock_reset_ms = match previous_ms.saturating_sub(point.at_ms) {
+            0 => reset_ms,
+            1..SETBACK_MIN_MS => return Ok(()),
+            behind_ms => {
+                tracing::warn!(
+                    behind_ms,
+                    "the clock was set back; some times now occur twice in the archive"
+                );
+                // This is about the true time, whether the clock was ahead, or is behind now.
+                let now_ms = RetentionClock::of(catalog).earliest(previous_ms / 1_000) * 1_000;
+                Some(now_ms.max(reset_ms.unwrap_or(0) + 1))
+            }
+        };
         let (now, same) = (catalog.epoch, |kept: &StoredCatalog| {
             (kept.same_until == catalog.epoch && kept.essence.shards == catalog.shards)
                 || kept.essence == essence(catalog)
@@ -189,6 +210,7 @@ impl PointRecorder {
         let still = self.last.as_ref().is_some_and(|last| {
             last.shards == point.shards
                 && last.catalog == point.catalog
+                && last.clock_reset_ms == point.clock_reset_ms
                 && point.at_ms - last.at_ms.min(point.at_ms) < STILL_MS
         });
         if still && self.waiting.is_empty() {

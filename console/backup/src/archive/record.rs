@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 /// The current archive format version.
 pub const FORMAT: u32 = 1;
+/// The version of the types below. It also counts optional fields, which earlier releases ignore.
+pub const LAYOUT: u32 = 2;
 
 /// The archive header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,6 +91,16 @@ pub struct RecoveryPoint {
     pub catalog: u64,
     /// Each shard's position.
     pub shards: BTreeMap<ShardId, ShardPosition>,
+    /// The retention clock's time when the wall clock was last set back. It rises each time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_reset_ms: Option<u64>,
+}
+
+impl RecoveryPoint {
+    /// Sorts the points of an archive in the order in which they were sampled.
+    pub(super) fn order(&self) -> (Option<u64>, u64) {
+        (self.clock_reset_ms, self.at_ms)
+    }
 }
 
 /// Serializes GTID positions in the servers' text format.

@@ -8,6 +8,7 @@ use super::{
     files::unpack,
     large_statements::split,
     log_file::{files_after, start},
+    point_index::RecoveryTarget,
     record::{BaseDump, DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
@@ -64,27 +65,30 @@ pub struct RestoreTarget {
 }
 
 impl RecoveryPlan {
-    /// Plans a restore to the last recovery point at or before `at_ms` (`None`: the latest).
+    /// Plans a restore to the last recovery point at or before `target` (`None`: the latest).
     /// Blocks the thread while it verifies the dumps.
     ///
     /// # Errors
     /// There is no such point, or a shard has no dump from which to reach it.
-    pub fn find(folder: &Path, at_ms: Option<u64>) -> Result<Self, OperationError> {
-        Self::find_checked(folder, at_ms, DumpCheck::Checksum)
+    pub fn find(folder: &Path, target: Option<RecoveryTarget>) -> Result<Self, OperationError> {
+        Self::find_checked(folder, target, DumpCheck::Checksum)
     }
 
     /// The time and catalog of the point that [`RecoveryPlan::find`] would choose. Reads no dump.
     ///
     /// # Errors
     /// See [`RecoveryPlan::find`].
-    pub fn preview(folder: &Path, at_ms: u64) -> Result<(u64, Catalog), OperationError> {
-        Self::find_checked(folder, Some(at_ms), DumpCheck::Size)
+    pub fn preview(
+        folder: &Path,
+        target: RecoveryTarget,
+    ) -> Result<(u64, Catalog), OperationError> {
+        Self::find_checked(folder, Some(target), DumpCheck::Size)
             .map(|plan| (plan.at_ms(), plan.catalog))
     }
 
     fn find_checked(
         folder: &Path,
-        at_ms: Option<u64>,
+        target: Option<RecoveryTarget>,
         check: DumpCheck,
     ) -> Result<Self, OperationError> {
         let mut error = OperationError::not_found("archive in", folder.display());
@@ -96,7 +100,7 @@ impl RecoveryPlan {
                 Err(error) if error.code != "damaged" => return Err(error),
                 Ok(_) | Err(_) => {}
             }
-            match at_ms.map_or_else(|| place.last(), |at_ms| place.point(at_ms)) {
+            match target.map_or_else(|| place.last(), |target| place.point(target)) {
                 Ok(point) => found.push((place, point)),
                 Err(missing) => {
                     hints.extend(missing.hint.clone());
@@ -115,7 +119,7 @@ impl RecoveryPlan {
                         .hint("move the generation-* directories elsewhere, and name the archive that you want"));
                 }
             }
-            if at_ms.is_none() {
+            if target.is_none() {
                 place.check_last_point(&point)?;
             }
             match plan_point(&place, &point, check) {
@@ -130,7 +134,7 @@ impl RecoveryPlan {
                 Err(damage) => error = damage,
             }
             // Only the operator may settle for an earlier time than the latest.
-            found.retain(|(_, other)| at_ms.is_some() || other.at_ms == point.at_ms);
+            found.retain(|(_, other)| target.is_some() || other.at_ms == point.at_ms);
         }
         Err(error)
     }

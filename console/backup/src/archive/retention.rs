@@ -2,8 +2,9 @@
 //! before the retention period is shown to be recoverable without it.
 
 use super::{
-    directory::{ArchiveDir, DAY_MS, numbered},
+    directory::{ArchiveDir, numbered},
     log_file::files_after,
+    point_index::DAY_MS,
     record::RecoveryPoint,
     replay_check::{DumpCheck, plan_point},
 };
@@ -35,17 +36,20 @@ impl ArchiveDir {
                     .any(|base| base.run < at.run || (base.run == at.run && at.gtid.has(&base.has)))
             })
         };
-        for day in numbered(self.root(), "points-", ".jsonl") {
+        let mut found = Vec::new();
+        for day in self.days() {
             match self.edges(day)? {
-                Some((first, _)) if has_dumps(&first) => return Ok(Some(first)),
+                Some((first, _))
+                    if found.iter().any(|it| RecoveryPoint::order(it) < first.order()) => {}
+                Some((first, _)) if has_dumps(&first) => found.push(first),
                 Some((_, last)) if has_dumps(&last) => {
                     let points = self.points(day)?;
-                    return Ok(points.get(points.partition_point(|it| !has_dumps(it))).cloned());
+                    found.extend(points.get(points.partition_point(|it| !has_dumps(it))).cloned());
                 }
                 _ => {}
             }
         }
-        Ok(None)
+        Ok(found.into_iter().min_by_key(RecoveryPoint::order))
     }
 }
 
@@ -57,8 +61,12 @@ fn obsolete(
 ) -> Result<Vec<PathBuf>, OperationError> {
     let plans = plan_point(place, oldest, check)?;
     let day = oldest.at_ms / DAY_MS;
-    let days = numbered(place.root(), "points-", ".jsonl").into_iter().filter(|it| *it < day);
-    let mut files: Vec<PathBuf> = days.map(|day| place.points_file(day)).collect();
+    let mut files = Vec::new();
+    for other in place.days() {
+        if place.edges(other)?.map_or(other < day, |(_, last)| last.order() < oldest.order()) {
+            files.push(place.points_file(other));
+        }
+    }
     let first = place.edges(day)?.map_or(0, |(first, _)| first.catalog);
     let newest = place.last()?.catalog;
     let epochs = numbered(place.root(), "catalog-", ".json").into_iter();
@@ -67,7 +75,11 @@ fn obsolete(
     files.extend(epochs.map(|epoch| place.catalog_file(epoch)));
     for (shard, plan) in plans {
         let kept = plan.base;
-        for base in place.bases(shard)?.iter().filter(|base| base.began_ms < kept.began_ms) {
+        for base in place
+            .bases(shard)?
+            .iter()
+            .filter(|base| base.began_ms < kept.began_ms && base.run <= kept.run)
+        {
             files.push(place.base_file(shard, base.began_ms));
             files.push(place.dump(shard, base.began_ms, base.form));
             files.extend(Some(place.environment(shard, base.began_ms)).filter(|it| it.exists()));

@@ -92,7 +92,8 @@ impl Source {
         database: &str,
         name: &str,
     ) -> Result<TableSchema, OperationError> {
-        read_table(&mut self.connection, database, name).await.map_err(|error| self.failed(error))
+        let read = read_table(&mut self.connection, database, name).await;
+        read.map_err(|error| self.failed(format!("table {database}.{name}: {error}")))
     }
 
     pub(super) async fn table_if_exists(

@@ -124,5 +124,7 @@ mod tests {
         layout::check("catalog-records", ClusterVersion::CURRENT.0, &records);
         let marks = Walker::json(&[]).layout::<shardline_failover::data_marks::DataMarks>();
         layout::check("data-marks", 1, &marks);
+        let clock = Walker::json(&[]).layout::<shardline_model::retention_clock::RetentionClock>();
+        layout::check("retention-clock", 1, &clock);
     }
 }

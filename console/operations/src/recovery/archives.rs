@@ -7,13 +7,14 @@ use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_accounts::login::PEER_USER;
-use shardline_admin::{error::OperationError, time::parse_ms};
+use shardline_admin::error::OperationError;
+use shardline_backup::archive::point_index::RecoveryTarget;
 use shardline_backup::{
     archive::{
         archiver::{Archiver, ArchiverHealth, ArchiverOptions},
         directory::ArchiveDir,
         mirror::ArchiveMirror,
-        record::{BaseDump, DumpFormat},
+        record::DumpFormat,
         restore::RecoveryPlan,
     },
     logical::{
@@ -200,8 +201,9 @@ impl Recovery {
         drop(catalog);
         let looked = tokio::task::spawn_blocking(move || {
             let dumps = shards.into_iter().filter_map(|(shard, name)| {
-                let BaseDump { form, began_ms, bytes, .. } = place.bases(shard).ok()?.pop()?;
-                Some((name, DumpView { form, began_unix_s: began_ms / 1_000, bytes }))
+                let base = place.bases(shard).ok()?.pop()?;
+                let began_unix_s = place.dump_time_ms(shard, &base) / 1_000;
+                Some((name, DumpView { form: base.form, began_unix_s, bytes: base.bytes }))
             });
             let oldest = place.oldest_retained()?;
             let ends = place.ends()?.map(|(first, last)| (oldest.unwrap_or(first), last));
@@ -360,17 +362,18 @@ impl Recovery {
             OperationError::precondition("no_archive", "continuous archiving is not enabled")
                 .hint("enable it with `shardline backup archive set`; it covers only later changes")
         })?;
-        let at_ms = parse_ms(at).ok_or_else(|| {
+        let target = RecoveryTarget::parse(at).ok_or_else(|| {
             OperationError::usage(format!("invalid point in time: {at}"))
                 .hint("use UTC, in the format 2026-11-21 14:05:00")
         })?;
         let folder = self.archive_folder(&settings.value.settings)?;
         let place = folder.clone();
-        let found = tokio::task::spawn_blocking(move || RecoveryPlan::preview(&place, at_ms));
+        let found = tokio::task::spawn_blocking(move || RecoveryPlan::preview(&place, target));
         let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
         let (at_ms, catalog) = found.await.map_err(broken)??;
         Ok(RecoveryPoint {
             folder,
+            target: at.to_owned(),
             at_ms,
             catalog,
             server: self.server_program().map(Path::to_owned),
@@ -390,6 +393,8 @@ impl ArchiverTask {
 /// A point in time in the archive.
 pub(crate) struct RecoveryPoint {
     folder: PathBuf,
+    /// The time as it was requested.
+    target: String,
     at_ms: u64,
     pub(super) catalog: Catalog,
     server: Option<PathBuf>,
@@ -408,13 +413,7 @@ impl RecoveryPoint {
     ) -> Result<Manifest, OperationError> {
         progress.begin("restoring all shards to the point in time", 0);
         let dir = wanted.store.room().join(format!(".{}.past", wanted.id));
-        let at = self.at_ms();
-        let at = format!(
-            "{}.{:03}",
-            shardline_admin::time::format_utc(at / 1_000).trim_end_matches('Z'),
-            at % 1_000
-        );
-        let arguments = ["--archive".into(), self.folder.into(), "--at".into(), at.into()];
+        let arguments = ["--archive".into(), self.folder.into(), "--at".into(), self.target.into()];
         let sandbox = Sandbox::start(&dir, &arguments, self.server.as_deref(), BACK_MAX).await?;
         let taken = async {
             // Like any backup, it is exempt from the cluster's statement rules and time limits.

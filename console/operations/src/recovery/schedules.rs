@@ -3,7 +3,7 @@
 
 use super::{
     Recovery,
-    backup_tasks::{INTERRUPTED, RUNNING},
+    backup_tasks::{INTERRUPTED, RUNNING, TaskRecord},
     backups::{BackupRequest, BackupView, COMPLETE, FAILED, PASSED, VerifyRequest},
 };
 use crate::control::records::VersionedRecord;
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, records::SCHEDULES};
 use shardline_backup::logical::encryption::Recipients;
 use shardline_base::unix_s;
+use shardline_model::retention_clock::{RetentionClock, TOLERANCE_S};
 use std::sync::Arc;
 
 /// Delay before a failed backup is retried, in seconds.
@@ -167,8 +168,15 @@ pub(crate) struct StoredSchedule {
     since_unix_s: u64,
 }
 
+/// Whether the clock was wrong when a backup began, or is now. Its age is then unknown.
+fn is_postdated(backup: &BackupView) -> bool {
+    backup.began_unix_s > unix_s() + TOLERANCE_S
+}
+
 fn of<'a>(all: &'a [BackupView], schedule: &Schedule) -> Vec<&'a BackupView> {
-    all.iter().filter(|one| one.schedule.as_ref() == Some(&schedule.name)).collect()
+    all.iter()
+        .filter(|one| one.schedule.as_ref() == Some(&schedule.name) && !is_postdated(one))
+        .collect()
 }
 
 impl Recovery {
@@ -244,6 +252,11 @@ impl Recovery {
         if schedules.is_empty() {
             return;
         }
+        if self.leads()
+            && let Err(error) = self.correct_dates().await
+        {
+            tracing::warn!(%error, "cannot correct the date of a backup");
+        }
         let backups = self.backups().await;
         for StoredSchedule { schedule, .. } in schedules.into_iter().map(|kept| kept.value) {
             let own = of(&backups, &schedule);
@@ -251,6 +264,23 @@ impl Recovery {
                 tracing::warn!(schedule = schedule.name, %error, "scheduled backup postponed");
             }
         }
+    }
+
+    /// Dates the scheduled backups from a time when the clock was ahead to now. Retention would otherwise
+    /// come to prefer them to newer ones.
+    async fn correct_dates(&self) -> Result<(), OperationError> {
+        if !RetentionClock::of(&self.control.catalog()).agrees_with(unix_s()) {
+            return Ok(());
+        }
+        let mut all = self.control.read_records::<BackupView>(BackupView::KIND);
+        all.retain(|it| it.value.schedule.is_some() && is_postdated(&it.value));
+        for (age_s, record) in (0..).zip(all.into_iter().rev()) {
+            let backup = BackupView { began_unix_s: unix_s() - age_s, ..record.value };
+            self.control
+                .keep(BackupView::KIND, &record.name, Some(record.version), &backup)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Whether this process leads supervision, and so runs the scheduled work.

@@ -18,6 +18,7 @@ use shardline_failover::{
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
+    retention_clock::RetentionClock,
     supervision::FailoverPolicy,
 };
 use shardline_repair::joining_replica;
@@ -369,7 +370,9 @@ impl Topology {
         }
         if let Some(local) = self.local.get().filter(|local| local.runs(&address)) {
             let label = format!("{}-{}", shard.name, place(&address));
-            let keep_in = (!is_redundant).then(|| local.saved_data().create(&label)).transpose()?;
+            let clock = RetentionClock::of(&self.control.catalog());
+            let keep_in =
+                (!is_redundant).then(|| local.saved_data().create(&label, clock)).transpose()?;
             local.remove_replica(&address, keep_in.as_deref()).await?;
         }
         self.shard(name).await

@@ -13,6 +13,7 @@ use shardline_model::{
     id::ShardId,
     moves::Throttle,
     placement::Placement,
+    retention_clock::RetentionClock,
 };
 use shardline_repair::lost_commits::Stage;
 
@@ -186,7 +187,9 @@ impl Topology {
         };
         self.control.wait_for_acknowledgement(epoch).await?;
         if let Some(local) = self.local.get() {
-            local.remove(&view.name, !is_checked).await?;
+            local
+                .remove(&view.name, !is_checked, RetentionClock::of(&self.control.catalog()))
+                .await?;
         }
         Ok(view)
     }

@@ -57,7 +57,7 @@ pub async fn rejected_key<S: DefinitionSource>(
 ) -> Result<Option<String>, S::Error> {
     // The lock ends with the connection. The next dry run drops what a crash has left.
     let prefix = format!("{INTERNAL_DATABASE}.key_{}", owner.id.0);
-    source.texts(&format!("DO GET_LOCK('{prefix}', 60)")).await?;
+    source.texts(&format!("DO GET_LOCK('{prefix}', 31536000)")).await?;
     let drop = format!("DROP TABLE IF EXISTS {prefix}_child, {prefix}_parent");
     source.texts(&drop).await?;
     let list =
