@@ -117,7 +117,7 @@ pub(crate) async fn plan(
         sequences::skip_unseen(&mut metadata.sequences, &metadata.catalog);
     }
     let stored = id(catalog).and_then(|id| servers.newest(&id));
-    begin_generation(&mut metadata, stored.unwrap_or_default(), request.node_id)?;
+    begin_generation(&mut metadata, stored.unwrap_or_default(), &survivors, request.node_id)?;
     for (shard, primary) in lost.into_iter().filter(|(_, it)| !it.required.is_empty()) {
         let catalog = &mut metadata.catalog;
         let change = GroupRecord::require(catalog, &catalog.shards[&shard], primary.required);
@@ -195,6 +195,19 @@ async fn read_copy(
     Ok(newest)
 }
 
+/// Whether a copy of an earlier generation has changes that the recovery of `own` did not see.
+fn has_missed(own: &Catalog, copy: &Catalog) -> bool {
+    let seen = ClusterIdentity::of(own).and_then(|it| it.recovered_from);
+    Generation::of(own.epoch.0) > Generation::of(copy.epoch.0)
+        && seen.is_some_and(|it| copy.epoch > it)
+}
+
+/// Whether a proxy has used the catalog's generation.
+fn has_served(metadata: &Metadata) -> bool {
+    let generation = Generation::of(metadata.catalog.epoch.0);
+    metadata.incarnations.last().is_some_and(|it| Generation::of(it.0) >= generation)
+}
+
 /// Chooses the newest catalog. A proxy has used no entry that the copy lacks, so a survivor's
 /// uncommitted entries count only if there is no copy.
 fn choose<'a>(
@@ -202,6 +215,19 @@ fn choose<'a>(
     survivors: &[&'a Survivor],
     report: &mut RecoveryReport,
 ) -> Option<&'a Catalog> {
+    let mut survivors = survivors.to_vec();
+    // The old service may have gone on after a recovery.
+    survivors.retain(|it| {
+        let Some(copy) = copy.filter(|copy| has_missed(&it.committed, copy)) else { return true };
+        let has_served = has_served(&it.latest);
+        if has_served {
+            report.obstacles.push(format!(
+                "both this service and the one that it replaced have served since its recovery; the changes of the other, up to epoch {}, are lost",
+                copy.epoch.0
+            ));
+        }
+        has_served
+    });
     let own =
         survivors.iter().map(|it| if copy.is_some() { &it.committed } else { &it.latest.catalog });
     // A node that was restored from an image has issued the copy's epochs again.
@@ -244,10 +270,21 @@ async fn read_counters(metadata: &mut Metadata, servers: &mut ShardServers) -> R
 
 /// Moves the catalog into a new generation, with everything paused. `stored` is the newest epoch on
 /// the shards.
-fn begin_generation(metadata: &mut Metadata, stored: Epoch, node_id: u64) -> Result<(), Failure> {
+fn begin_generation(
+    metadata: &mut Metadata,
+    stored: Epoch,
+    survivors: &[&Survivor],
+    node_id: u64,
+) -> Result<(), Failure> {
+    // A recovery that no proxy has used knows no more of the old service than it did then.
+    let unused = ClusterIdentity::of(&metadata.catalog).filter(|_| !has_served(metadata));
     let catalog = &mut metadata.catalog;
-    let known = catalog.epoch.max(stored);
-    let highest = metadata.incarnations.last().map_or(0, |last| last.0).max(known.0);
+    let known = unused.and_then(|it| it.recovered_from).unwrap_or(catalog.epoch).max(stored);
+    let used = survivors
+        .iter()
+        .map(|it| it.latest.catalog.epoch)
+        .fold(catalog.epoch.max(stored), Epoch::max);
+    let highest = metadata.incarnations.last().map_or(0, |last| last.0).max(used.0);
     catalog.epoch = Epoch(Generation::of(highest).next(node_id).first());
     catalog.barrier = None;
     catalog.table_locks.clear();

@@ -52,6 +52,30 @@ enum Step<'c> {
     View(TableName, String),
 }
 
+fn named_views(pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) -> BTreeSet<Name> {
+    let names = table_refs::tables(pieces);
+    let names = names.iter().filter_map(|name| table_refs::named(pieces, name, database));
+    names
+        .filter(|name| find_table(catalog, &name.0, &name.1).is_some_and(|it| it.is_view()))
+        .collect()
+}
+
+/// Finds a view that the statement runs, and whose functions write or use session state.
+pub(crate) fn view_with_side_effects(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Option<Name> {
+    if pieces.is_any_word(0, &["SHOW", "DESC", "DESCRIBE", "EXPLAIN", "HELP"]) {
+        return None;
+    }
+    named_views(pieces, catalog, database).into_iter().find(|name| {
+        let view = FunctionDependencies { tables: [name.clone()].into(), ..Default::default() };
+        let uses = collect_transitive(view, catalog).uses;
+        uses.has_side_effects() || !uses.variables.is_empty()
+    })
+}
+
 impl CallDependencies {
     /// Collects a statement's indirect dependencies; None if it has none.
     pub(crate) fn of(
@@ -88,12 +112,8 @@ impl CallDependencies {
     /// Adds the query's views if one cannot be inlined: a temporary table hides a table that it
     /// reads, or the session's character set cannot represent its names.
     fn add_views(&mut self, pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) {
-        let names = table_refs::tables(pieces);
-        let names = names.iter().filter_map(|name| table_refs::named(pieces, name, database));
-        let is_view =
-            |name: &Name| find_table(catalog, &name.0, &name.1).is_some_and(|one| one.is_view());
         let views = FunctionDependencies {
-            tables: names.filter(is_view).collect(),
+            tables: named_views(pieces, catalog, database),
             ..FunctionDependencies::default()
         };
         let alone = collect_transitive(views.clone(), catalog);

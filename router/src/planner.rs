@@ -35,7 +35,7 @@ pub(crate) mod unparsed;
 use crate::{
     access_set::AccessSetForm,
     bind::{self, BoundStatement},
-    call_dependencies::CallDependencies,
+    call_dependencies::{CallDependencies, view_with_side_effects},
     expand,
     lexer::{TokenKind, Tokens},
     parse::{self, AnalysisError, Pieces},
@@ -74,6 +74,13 @@ pub(crate) fn plan(
     let called = context.called();
     if let Some(called) = &called {
         called.home(catalog)?;
+    }
+    if catalog.shards.len() == 1
+        && !called.as_ref().is_some_and(|it| it.has_own_views)
+        && let Some((database, name)) = view_with_side_effects(&pieces, catalog, view.database)
+    {
+        // Other views are left to the only shard.
+        return Err(Refusal::of_view(&database, &name));
     }
     let side_effects = crate::side_effects::SideEffects::of(&pieces, called.as_deref())?;
     let of_locks = named_lock::call(&pieces).map(|call| named_lock::plan(&context, call));

@@ -7,6 +7,7 @@ use crate::{
     candidates::{Candidate, choose},
     claim::{Claim, Premise},
     record::Promotion,
+    sequences,
     watch::ShardWatcher,
 };
 use futures_util::future::join_all;
@@ -77,7 +78,8 @@ impl ShardWatcher {
             applied.into_iter().collect::<Result<_, _>>()?;
         let chosen = choose(&Vec::from_iter(&candidates)).map_err(SupervisorError::Refused)?;
         let promotion = chosen.promotion(self.group.record(), &candidates);
-        supervisor.install_primary(shard, since, &promotion, claims).await?;
+        let sequences = sequences::names(&supervisor.catalog(), shard.id);
+        supervisor.install_primary(shard, since, &promotion, claims, &sequences).await?;
         Ok(promotion.primary)
     }
 }
@@ -100,13 +102,14 @@ impl Supervisor {
     }
 
     /// Promotes one of the claimed servers, repoints its followers and ends the handover. The next
-    /// probe decides about the other servers.
+    /// probe decides about the other servers. The `sequences` skip their cached values.
     pub(super) async fn install_primary(
         &self,
         shard: &Shard,
         since: Epoch,
         promotion: &Promotion,
         mut claims: Vec<Claim>,
+        sequences: &[String],
     ) -> Result<(), SupervisorError> {
         let new = claims.iter_mut().find(|claim| place(&claim.address) == promotion.primary);
         let new = new.ok_or_else(|| refused("the chosen replica is no longer available"))?;
@@ -114,6 +117,13 @@ impl Supervisor {
         // It fails if the server has restarted since its history was read.
         new.execute("DO 0").await?;
         self.set_primary(shard, since, &primary, promotion).await?;
+        for name in sequences {
+            if let Err(error) = sequences::skip_cached_values(new, name).await {
+                let text =
+                    format!("sequence {name} may repeat values; advance it with SETVAL: {error}");
+                self.note(shard, NoteKind::Refused, &text).await;
+            }
+        }
         new.lead().await?;
 
         claims.retain(|claim| promotion.followers.contains(&place(&claim.address)));

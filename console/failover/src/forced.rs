@@ -194,7 +194,7 @@ impl ForcedSwitchover {
         if !may_lose.is_empty() {
             supervisor.mark_lost_commits(shard.id).await?;
         }
-        supervisor.install_primary(shard, since, &promotion, claims).await?;
+        supervisor.install_primary(shard, since, &promotion, claims, &[]).await?;
 
         let losses = if may_lose.is_empty() { "nothing".to_owned() } else { may_lose.join("; ") };
         let text = format!(

@@ -12,9 +12,11 @@ pub mod lost_commits;
 pub mod probe;
 pub mod record;
 
+mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
 pub mod group;
+mod sequences;
 
 #[cfg(test)]
 mod simulation;

@@ -2,6 +2,7 @@
 
 use crate::{
     Supervisor, SupervisorError, SupervisorRole,
+    binlog_rollover::RolloverWatch,
     claim::{Claim, Premise},
     data_marks,
     group::{Command, FailoverLimits, GroupState},
@@ -43,6 +44,7 @@ pub(super) struct ShardWatcher {
     members: Vec<Member>,
     last: Option<ShardProbe>,
     rebuilds: Rebuilds,
+    rollover: RolloverWatch,
     /// The replicas that the last step has found in need of a rebuild.
     unusable_replicas: usize,
     /// When replicas last failed to open their replication files, by name and start time.
@@ -71,6 +73,7 @@ impl ShardWatcher {
             members: Vec::new(),
             last: None,
             rebuilds: Rebuilds::default(),
+            rollover: RolloverWatch::default(),
             unusable_replicas: 0,
             damaged: BTreeMap::new(),
         }
@@ -132,6 +135,9 @@ impl ShardWatcher {
         self.damaged.retain(|_, at| at.elapsed() < DAMAGED_PAUSE);
         self.rebuilds.observe(&look);
         self.last = Some(look);
+        if handover.is_none() && self.serves().is_ok() {
+            self.rollover.poll(&self.supervisor, &shard);
+        }
         for command in commands {
             // At startup, the refusal would name a policy that the operator has not chosen.
             if policy != catalog.supervision.policy

@@ -95,3 +95,39 @@ async fn a_restart_skips_the_ids_that_the_shards_have_used() -> Result<()> {
     ensure!(client.last_insert_id() > Some(5_000), "{:?}", client.last_insert_id());
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_unused_recovery_yields_to_later_changes_of_the_old_service() -> Result<()> {
+        for recoveries in [1, 2] {
+            let mut cluster = start(1).await?;
+            let [recover, _] = runbook::steps("Processes that you run")?;
+            let mut of_image = variables(&cluster, 1);
+            of_image[0].1 = cluster.path("image").display().to_string();
+            cluster.proxies[0].process.kill().await?;
+            for _ in 0..recoveries {
+                runbook::run(&recover, &of_image, 0).await?;
+            }
+            cluster.proxies[0].restart().await?;
+            cluster.wait_proxy(0).await?;
+            sql::run(&mut cluster.connect(0).await?, &["DROP USER former"]).await?;
+            cluster.proxies[0].process.kill().await?;
+
+            restore_image(&mut cluster).await?;
+            cluster.proxies[0].restart().await?;
+            fails_with(&mut cluster.proxies[0].process, "the shards hold a newer catalog").await?;
+            cluster.meta[0].process.kill().await?;
+            runbook::run(&recover, &variables(&cluster, 1), 0).await?;
+            cluster.meta[0].restart().await?;
+            cluster.proxies[0].restart().await?;
+            cluster.wait_proxy(0).await?;
+            ensure!(
+                sql::error_of(&mut cluster.connect(0).await?, "SHOW GRANTS FOR former").await?
+                    == 1141
+            );
+        }
+        Ok(())
+    }
+}
