@@ -53,14 +53,28 @@ enum Step<'c> {
 }
 
 fn named_views(pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) -> BTreeSet<Name> {
-    let names = table_refs::tables(pieces);
+    let names = table_refs::program_tables(pieces);
     let names = names.iter().filter_map(|name| table_refs::named(pieces, name, database));
     names
         .filter(|name| find_table(catalog, &name.0, &name.1).is_some_and(|it| it.is_view()))
         .collect()
 }
 
-/// Finds a view that the statement runs, and whose functions write or use session state.
+/// Whether a write to these tables, or its cascades, may need the proxy for a global index or a trigger.
+fn has_indexes_or_triggers(mut open: Vec<Arc<Table>>, catalog: &Catalog) -> bool {
+    let mut seen = BTreeSet::new();
+    while let Some(table) = open.pop() {
+        if !table.triggers().is_empty() || catalog.global_indexes_of(table.id).next().is_some() {
+            return true;
+        }
+        let children = catalog.children_of(&table).into_iter().map(|(child, _)| child.clone());
+        open.extend(children.filter(|it| seen.insert(it.id)));
+    }
+    false
+}
+
+/// Finds a view in the statement that even a lone shard cannot run by itself: its functions write or use
+/// session state, or a write through it needs the proxy.
 pub(crate) fn view_with_side_effects(
     pieces: &Pieces<'_>,
     catalog: &Catalog,
@@ -71,8 +85,16 @@ pub(crate) fn view_with_side_effects(
     }
     named_views(pieces, catalog, database).into_iter().find(|name| {
         let view = FunctionDependencies { tables: [name.clone()].into(), ..Default::default() };
-        let uses = collect_transitive(view, catalog).uses;
-        uses.has_side_effects() || !uses.variables.is_empty()
+        let CallDependencies { uses, tables, .. } = collect_transitive(view, catalog);
+        let inserts = pieces.is_any_word(0, &["INSERT", "REPLACE", "LOAD"]);
+        let writes = inserts || pieces.is_any_word(0, &["UPDATE", "DELETE"]);
+        let needs_ids = |it: &Arc<Table>| {
+            it.auto_increment.is_some() && !matches!(it.kind, TableKind::Single { .. })
+        };
+        uses.has_side_effects()
+            || !uses.variables.is_empty()
+            || (inserts && tables.iter().any(needs_ids))
+            || (writes && has_indexes_or_triggers(tables, catalog))
     })
 }
 

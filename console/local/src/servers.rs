@@ -125,6 +125,15 @@ impl Servers {
         self.sockets.join(format!("{name}.sock"))
     }
 
+    /// Waits until every server is ready or has failed to start, and returns the failures.
+    pub async fn start_failures(&mut self, state: &ClusterDirState) -> Vec<Failure> {
+        let mut failures = Vec::new();
+        for server in state.servers() {
+            failures.extend(self.one_ready(&server.name).await.err());
+        }
+        failures
+    }
+
     /// Waits until every server is ready or has failed to start. An existing cluster needs only one
     /// server of each shard; the errors of the others are returned.
     pub async fn shards_ready(&mut self, state: &ClusterDirState) -> Result<Vec<String>, Failure> {

@@ -189,6 +189,8 @@ fn family_arguments(programs: &ServerBinaries) -> Vec<String> {
         vec![
             format!("--innodb-log-file-size={REDO_LOG_MIB}M"),
             "--skip-slave-start".to_owned(),
+            // INSERT DELAYED would return OK before its rows are written.
+            "--max-delayed-threads=0".to_owned(),
             "--performance-schema=OFF".to_owned(),
         ]
     } else {

@@ -160,10 +160,10 @@ async fn recover_local(arguments: &RecoverArguments, dir: &Path) -> Result<(), F
         local: Some(seed),
         next_step: format!("run `shardline up --dir {name}`"),
     };
-    let recovered = match running.shards_ready(&state).await {
-        Ok(_) => recover(arguments, target).await,
-        Err(failure) => Err(failure),
-    };
+    for failure in running.start_failures(&state).await {
+        eprintln!("warning: {}", failure.message);
+    }
+    let recovered = recover(arguments, target).await;
     running.stop().await;
     recovered
 }

@@ -145,6 +145,7 @@ impl Executor {
                 drop(connection);
                 let retry = sent == RelayProgress::Nothing
                     && others_left
+                    && self.registration.kill.state().is_none()
                     && !self.transaction.is_transactional();
                 if retry {
                     return None;

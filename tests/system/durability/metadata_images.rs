@@ -98,6 +98,18 @@ async fn a_restart_skips_the_ids_that_the_shards_have_used() -> Result<()> {
 
 mod slow {
     use super::*;
+    use crate::operations::ends_with;
+    use shardline_tests::UpCluster;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_local_server_that_does_not_start_is_an_obstacle() -> Result<()> {
+        let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d"]).await?;
+        cluster.stop().await?;
+        fs::write(cluster.dir().join("shards/s2/data/ibdata1"), "damaged")?;
+        ends_with(&cluster, 5, &["cluster", "recover-metadata", "--yes"]).await?;
+        ends_with(&cluster, 0, &["cluster", "recover-metadata", "--yes", "--force"]).await.map(drop)
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_unused_recovery_yields_to_later_changes_of_the_old_service() -> Result<()> {

@@ -236,6 +236,9 @@ impl ArchiveDir {
 
     /// When a dump began, in Unix milliseconds. Its name is later if the clock has been ahead.
     pub fn dump_time_ms(&self, shard: ShardId, base: &BaseDump) -> u64 {
+        if base.began_ms <= super::points::now_ms() {
+            return base.began_ms;
+        }
         let written = self.base_file(shard, base.began_ms).metadata();
         base.began_ms.min(written.map_or(u64::MAX, |it| (it.mtime().unsigned_abs() + 1) * 1_000))
     }

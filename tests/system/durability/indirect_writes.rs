@@ -1,4 +1,4 @@
-//! Queries that change something: through a view's function, or a sequence.
+//! Changes that a statement's text does not show: those of views and sequences.
 
 mod slow {
     use crate::durability::lost_primary::start;
@@ -32,6 +32,53 @@ mod slow {
         );
         ensure!(sql::value(&mut client, "SELECT name FROM who").await?.starts_with("root@"));
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn writes_through_a_view_keep_ids_and_global_indexes_on_the_only_shard() -> Result<()> {
+        let group = start(&[]).await?;
+        let mut client = group.cluster.connect(0).await?;
+        let writes = [
+            "USE d",
+            "CREATE TABLE u (id INT AUTO_INCREMENT PRIMARY KEY, e INT UNIQUE) SHARD BY HASH (id)",
+            "CREATE VIEW v AS SELECT * FROM u",
+            "INSERT INTO u (e) VALUES (10)",
+            "INSERT INTO v (e) VALUES (20), (30)",
+            "INSERT INTO u (e) VALUES (40)",
+            "UPDATE v SET e = 11 WHERE e = 10",
+            "DELETE FROM v WHERE e = 40",
+        ];
+        sql::run(&mut client, &writes).await?;
+        ensure!(sql::error_of(&mut client, "INSERT INTO u (e) VALUES (20)").await? == 1062);
+        group.run("inspect data check").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_killed_setval_is_not_retried() -> Result<()> {
+        // MySQL has no sequences.
+        if is_mysql() {
+            return Ok(());
+        }
+        let mut group = start(&[]).await?;
+        let (mut client, mut other) =
+            (group.cluster.connect(0).await?, group.cluster.connect(0).await?);
+        sql::run(&mut client, &["CREATE SEQUENCE d.s", "SELECT SETVAL(d.s, 5)"]).await?;
+        for replica in [1, 2] {
+            group.server(0, replica).kill().await?;
+        }
+        let kill = format!("KILL QUERY {}", client.id());
+        let set =
+            tokio::spawn(
+                async move { sql::error_of(&mut client, "SELECT SETVAL(d.s, 50000)").await },
+            );
+        let primary = group.server(0, 0).options();
+        wait::until("the sequence has changed", HANG, || async {
+            let changed = "SELECT 1 FROM d.s WHERE next_not_cached_value > 50000";
+            sql::value(&mut Conn::new(primary.clone()).await?, changed).await
+        })
+        .await?;
+        sql::run(&mut other, &[kill]).await?;
+        tokio::time::timeout(HANG, set).await??.map(drop)
     }
 
     #[tokio::test(flavor = "multi_thread")]
