@@ -98,6 +98,20 @@ pub(crate) fn view_with_side_effects(
     })
 }
 
+/// Finds a stored function that writes or needs the proxy, and that the statement or its views call.
+pub(crate) fn function_with_side_effects(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Option<Name> {
+    let tables = named_views(pieces, catalog, database);
+    let called =
+        collect_transitive(FunctionDependencies { tables, ..calls(pieces, database) }, catalog);
+    called.uses.calls.into_iter().find(|name| {
+        catalog.function(&name.0, &name.1).is_some_and(|it| it.writes || it.needs_proxy)
+    })
+}
+
 impl CallDependencies {
     /// Collects a statement's indirect dependencies; None if it has none.
     pub(crate) fn of(

@@ -5,10 +5,12 @@ pub use crate::session::{routine::pieces, set::check_charset};
 use crate::{
     access_set::AccessSet,
     cache::{CacheContext, PLAN_BYTES_MAX, PLANS_MAX, PlanCache},
+    call_dependencies::function_with_side_effects,
     ddl,
     digest::Digest,
     hint::RoutingHint,
     lexer::{Lexer, LiteralSpan, Span, TokenKind, Tokens},
+    parse::Pieces,
     plan::{Plan, Refusal, ShardSql, Single},
     planner, reserved,
     session::{self, Prefix, Recognised},
@@ -199,7 +201,17 @@ fn prefixed(
     view: &SessionView<'_>,
     catalog: &Catalog,
 ) -> Result<(Plan, AccessSet, Waits), Refusal> {
-    let found = match session::is_planned(tokens, statement) {
+    let function = function_with_side_effects(&Pieces::from_tokens(tokens), catalog, view.database);
+    if let Some((database, name)) = function.as_ref().filter(|_| prefix != Prefix::Set) {
+        // An optimizer evaluates constant calls.
+        return Err(Refusal::not_supported(
+            format!(
+                "EXPLAIN or ANALYZE could run function '{database}.{name}', which writes or uses session state"
+            ),
+            "replace the call with a value",
+        ));
+    }
+    let found = match function.is_none() && session::is_planned(tokens, statement) {
         true => single_shard(tokens, statement, view, catalog),
         false => Ok(None),
     };

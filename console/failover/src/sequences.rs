@@ -25,11 +25,7 @@ fn values_to_skip(cache: i128, connections: i128, remaining: i128) -> i128 {
     if cache <= 1 {
         return 0;
     }
-    (cache * connections)
-        .min(SKIPPED_MAX)
-        .min(remaining / REMAINING_DIVISOR)
-        .max(cache)
-        .min(remaining)
+    (cache * connections).min(SKIPPED_MAX.max(cache)).min(remaining / REMAINING_DIVISOR)
 }
 
 /// Advances a sequence on the new primary, whose commits must not wait for a replica yet.
@@ -43,12 +39,15 @@ pub(super) async fn skip_cached_values(server: &mut Claim, name: &str) -> Result
         server.texts(&sql).await?.concat().iter().flat_map(|it| it.parse()).collect();
     let [next, last, increment, cache, round, connections] = row[..] else { return Ok(()) };
     let count = values_to_skip(cache, connections, (last + increment - next) / increment);
-    if count <= 0 {
-        return Ok(());
+    if count > 0 {
+        server
+            .execute(&format!("DO SETVAL({name}, {}, 1, {round})", next + (count - 1) * increment))
+            .await?;
     }
-    server
-        .execute(&format!("DO SETVAL({name}, {}, 1, {round})", next + (count - 1) * increment))
-        .await
+    if cache > 1 && count < cache {
+        return Err(server.error("it has too few values left to skip a whole cache"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -63,8 +62,8 @@ mod tests {
             (20, many, 3_000),
             (50_000, many, SKIPPED_MAX),
             (20, 1_600, 100),
-            (20, 30, 20),
-            (20, 5, 5),
+            (20, 30, 1),
+            (20, 5, 0),
         ] {
             assert_eq!(values_to_skip(cache, 150, remaining), skipped);
         }

@@ -286,10 +286,13 @@ impl SideEffects {
         let (settings, others): (Vec<_>, Vec<_>) = assigned_system_variables(tokens, from)
             .into_iter()
             .partition(|it| is_evaluation_setting(it));
+        // The proxy must know whether each statement cascades. The name may also be in a hint.
+        let name = b"foreign_key_checks";
+        let sets_checks = tokens.sql.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name));
         Self {
             variables: variables.chain(settings.iter().map(|name| format!("@@{name}"))).collect(),
             writes: (from..tokens.len()).any(writes),
-            needs_proxy: (from..tokens.len()).any(needs_proxy) || !others.is_empty(),
+            needs_proxy: (from..tokens.len()).any(needs_proxy) || !others.is_empty() || sets_checks,
         }
     }
 }

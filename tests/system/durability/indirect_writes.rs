@@ -1,10 +1,10 @@
-//! Changes that a statement's text does not show: those of views and sequences.
+//! Changes that a statement's text does not show: those of views, stored programs and sequences.
 
 mod slow {
-    use crate::durability::lost_primary::start;
+    use crate::durability::{lost_primary::start, unusual_tables};
     use anyhow::{Result, ensure};
     use mysql_async::Conn;
-    use shardline_tests::{server::is_mysql, sql, timing::HANG, wait};
+    use shardline_tests::{released::ALLOW_DECISIONS, server::is_mysql, sql, timing::HANG, wait};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_view_that_writes_runs_on_the_primary_of_the_only_shard() -> Result<()> {
@@ -51,6 +51,37 @@ mod slow {
         sql::run(&mut client, &writes).await?;
         ensure!(sql::error_of(&mut client, "INSERT INTO u (e) VALUES (20)").await? == 1062);
         group.run("inspect data check").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_cascade_of_a_stored_program_escapes_compensation() -> Result<()> {
+        let (cluster, mut client) = unusual_tables::start().await?;
+        let one_statement = match is_mysql() {
+            true => "DELETE /*+ SET_VAR(foreign_key_checks = 1) */",
+            false => "SET STATEMENT foreign_key_checks = 1 FOR DELETE",
+        };
+        let setup = [
+            "CREATE TABLE p (id INT PRIMARY KEY) SINGLE ON s2",
+            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE) SINGLE ON s2",
+            "CREATE TABLE t (id INT PRIMARY KEY) SINGLE ON s2",
+            "INSERT INTO p VALUES (1), (2)",
+            "INSERT INTO c VALUES (1), (2)",
+            "CREATE TRIGGER a AFTER INSERT ON t FOR EACH ROW BEGIN SET foreign_key_checks = 1; DELETE FROM p WHERE id = 1; END",
+            &format!("CREATE TRIGGER b AFTER DELETE ON t FOR EACH ROW {one_statement} FROM p"),
+            "CREATE FUNCTION f() RETURNS INT DETERMINISTIC BEGIN DELETE FROM p; RETURN 1; END",
+            "CREATE VIEW v AS SELECT f() AS x",
+        ];
+        sql::run(&mut client, &setup).await?;
+        for query in ["EXPLAIN SELECT * FROM t WHERE id = f()", "EXPLAIN SELECT * FROM v"] {
+            ensure!(sql::error_of(&mut client, query).await? == 1235);
+        }
+        let writes = ["SET foreign_key_checks = 0", "INSERT INTO t VALUES (1)", "DELETE FROM t"];
+        unusual_tables::leave_in_doubt(&cluster, &mut client, &writes).await?;
+        let count = "SELECT COUNT(*) FROM d.c FOR UPDATE";
+        ensure!(sql::value(&mut cluster.connect_shard("s2").await?, count).await? == "0");
+        sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+        ensure!(sql::value(&mut client, count).await? == "2");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

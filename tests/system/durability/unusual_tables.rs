@@ -13,7 +13,7 @@ use shardline_tests::{
     wait,
 };
 
-async fn start() -> Result<(UpCluster, Conn)> {
+pub(super) async fn start() -> Result<(UpCluster, Conn)> {
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let mut client = cluster.connect().await?;
     let setup = ["CREATE DATABASE d", "USE d", "CREATE TABLE anchor (id SERIAL) SINGLE ON s1"];
@@ -21,7 +21,11 @@ async fn start() -> Result<(UpCluster, Conn)> {
     Ok((cluster, client))
 }
 
-async fn leave_in_doubt(cluster: &UpCluster, client: &mut Conn, writes: &[&str]) -> Result<()> {
+pub(super) async fn leave_in_doubt(
+    cluster: &UpCluster,
+    client: &mut Conn,
+    writes: &[&str],
+) -> Result<()> {
     sql::run(&mut cluster.connect_shard("s1").await?, &[BLOCK_DECISIONS]).await?;
     sql::run(client, &["BEGIN", "INSERT INTO anchor VALUES ()"]).await?;
     sql::run(client, writes).await?;
