@@ -112,6 +112,37 @@ pub(crate) fn function_with_side_effects(
     })
 }
 
+/// Refuses the query of a CREATE TABLE if its views or subqueries call a function that writes. A server
+/// evaluates constant ones even in the run that only finds the column types.
+pub(crate) fn check_create_select(
+    query: &[u8],
+    mode: SqlMode,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Result<(), Refusal> {
+    let pieces = Pieces::of(query, mode)?;
+    let mut used = FunctionDependencies {
+        tables: named_views(&pieces, catalog, database),
+        ..Default::default()
+    };
+    let mut end = 1;
+    while let Some(start) = (end..pieces.len()).find(|at| {
+        pieces.is(*at, TokenKind::LeftParen)
+            && pieces.is_any_word(at + 1, &["SELECT", "WITH", "VALUES"])
+    }) {
+        end = pieces.after_parenthesis(start).clamp(start + 1, pieces.len());
+        let text = Vec::from_iter((start..end).map(|at| pieces.text(at))).join(&b' ');
+        used.extend(calls(&Pieces::of(&text, mode)?, database));
+    }
+    if !collect_transitive(used, catalog).uses.writes {
+        return Ok(());
+    }
+    Err(Refusal::not_supported(
+        "CREATE TABLE .. SELECT could run a stored function that writes twice, in a view or a subquery",
+        "use CREATE TABLE, and then INSERT .. SELECT",
+    ))
+}
+
 impl CallDependencies {
     /// Collects a statement's indirect dependencies; None if it has none.
     pub(crate) fn of(

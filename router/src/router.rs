@@ -5,7 +5,7 @@ pub use crate::session::{routine::pieces, set::check_charset};
 use crate::{
     access_set::AccessSet,
     cache::{CacheContext, PLAN_BYTES_MAX, PLANS_MAX, PlanCache},
-    call_dependencies::function_with_side_effects,
+    call_dependencies::{check_create_select, function_with_side_effects},
     ddl,
     digest::Digest,
     hint::RoutingHint,
@@ -168,6 +168,9 @@ fn plan(
             );
         }
     };
+    if let Some(query) = created_from(&plan).filter(|_| catalog.has_functions()) {
+        check_create_select(&tokens.sql[query], view.sql_mode, catalog, view.database)?;
+    }
     // DDL is never cached: a comment, which the digest ignores, may hold a sharding clause.
     let keep = digest.literals.is_empty() && matches!(plan, Plan::Session(_) | Plan::Single(_));
     // These hold byte ranges of the text.
@@ -180,6 +183,18 @@ fn plan(
             )
         );
     Ok((fixed(plan, AccessSet::default(), digest), keep))
+}
+
+/// The query of a CREATE TABLE .. SELECT.
+fn created_from(plan: &Plan) -> Option<std::ops::Range<usize>> {
+    if let Plan::Ddl(ddl) = plan
+        && let crate::plan::DdlKind::CreateTableAs { query, .. } = &ddl.kind
+    {
+        return Some(query.clone());
+    }
+    let Plan::Session(crate::plan::SessionStatement::Temporary(table)) = plan else { return None };
+    let crate::plan::TemporaryTable::Create { filled, .. } = &**table else { return None };
+    Some(filled.as_ref()?.query.clone())
 }
 
 fn fixed(plan: Plan, touches: AccessSet, digest: &Digest) -> Template {

@@ -121,6 +121,12 @@ impl TableMap {
             return Err(DecodeError::Invalid { field: "column metadata" });
         }
         metadata::read(&mut reader, family, &mut columns)?;
+        if &*database == "_shardline" && matches!(&*table, "branch" | "gtx") {
+            // With `mysql56_temporal_format` off, their DATETIME(6) is logged without its precision. Nothing reads it.
+            for column in columns.iter_mut().filter(|it| it.kind == ColumnType::OldDateTime) {
+                column.kind = ColumnType::Int { bytes: 8 };
+            }
+        }
         Ok(Self { id, database, table, columns })
     }
 }

@@ -72,7 +72,12 @@ mod slow {
             "CREATE VIEW v AS SELECT f() AS x",
         ];
         sql::run(&mut client, &setup).await?;
-        for query in ["EXPLAIN SELECT * FROM t WHERE id = f()", "EXPLAIN SELECT * FROM v"] {
+        for query in [
+            "EXPLAIN SELECT * FROM t WHERE id = f()",
+            "EXPLAIN SELECT * FROM v",
+            "CREATE TABLE n SELECT * FROM v",
+            "CREATE TEMPORARY TABLE n SELECT * FROM (SELECT d.f()) x",
+        ] {
             ensure!(sql::error_of(&mut client, query).await? == 1235);
         }
         let writes = ["SET foreign_key_checks = 0", "INSERT INTO t VALUES (1)", "DELETE FROM t"];

@@ -106,3 +106,34 @@ async fn compensation_and_restore_return_their_rows() -> Result<()> {
     json(&cluster, &["restore", "start", backup["id"].as_str().context("no id")?, "--yes"]).await?;
     is_restored().await
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn compensation_works_with_the_old_temporal_format() -> Result<()> {
+        let yaml =
+            "apiVersion: shardline/v1\nlocal: {options: ['--loose-mysql56-temporal-format=OFF']}\n";
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE anchor (id SERIAL) SINGLE ON s1",
+            "CREATE TABLE t (at DATETIME) SINGLE ON s2",
+            "CREATE TABLE exact (at DATETIME(3)) BROADCAST",
+            "INSERT INTO t VALUES ('2020-01-02 03:04:05')",
+        ];
+        sql::run(&mut client, &setup).await?;
+        ensure!(
+            is_mysql()
+                || sql::error_of(&mut client, "INSERT INTO exact VALUES (NULL)").await? == 1235
+        );
+        leave_in_doubt(&cluster, &mut client, &["DELETE FROM t"]).await?;
+        sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+        ensure!(
+            sql::value(&mut client, "SELECT at FROM t FOR UPDATE").await? == "2020-01-02 03:04:05"
+        );
+        Ok(())
+    }
+}
