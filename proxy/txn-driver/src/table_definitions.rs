@@ -86,16 +86,25 @@ pub(super) async fn read(
     database: &str,
     table: &str,
 ) -> Result<TableDefinition, DefinitionError> {
-    let packet = definition::queries(database, table)
-        .iter()
-        .fold(Packet::default(), |packet, query| packet.then(StatementRole::Plain, query));
+    // MySQL can hide a generated primary key, which the binlog has.
+    let show_keys = |value: &str| {
+        format!(
+            "SET @shardline_none = NULL /*!80030 , show_gipk_in_create_table_and_information_schema = {value} */"
+        )
+    };
+    let statements = [show_keys("ON")]
+        .into_iter()
+        .chain(definition::queries(database, table))
+        .chain([show_keys("DEFAULT")]);
+    let packet =
+        statements.fold(Packet::default(), |packet, sql| packet.then(StatementRole::Plain, &sql));
     let mut connection = control.connection(shard).await?;
     let answer = connection.run(&packet).await?;
-    connection.release();
     if let Some((_, error)) = answer.failed {
         return Err(ControlError::Refused(error).into());
     }
-    let mut rows = answer.results.into_iter().map(|result| text_rows(result.rows));
+    connection.release();
+    let mut rows = answer.results.into_iter().skip(1).map(|result| text_rows(result.rows));
     let answers = std::array::from_fn(|_| rows.next().unwrap_or_default());
     Ok(TableDefinition::from_rows(database, table, answers)?)
 }

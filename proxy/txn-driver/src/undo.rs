@@ -54,6 +54,7 @@ const STATEMENT_ROOM: usize = 4_096;
 
 /// No other writer causes these errors, so `merge` must not pass over the row.
 const HA_FTS_INVALID_DOCID: u16 = 182;
+const BINLOG_CACHE_FULL: [u16; 2] = [1197, 1534];
 const OUT_OF_RANGE: &str = "ERROR 1690 ";
 
 /// Transient errors: lock waits, deadlocks, full disks, read-only or stopping servers, and kills.
@@ -284,6 +285,11 @@ impl Undo<'_> {
         if let Some((_, error)) = answer.failed {
             if is_transient(error.code) {
                 return Err(CompensationError::Later(ControlError::Refused(error)));
+            }
+            if BINLOG_CACHE_FULL.contains(&error.code) {
+                return Err(CompensationError::Never(format!(
+                    "the shard cannot log the undo ({error}); raise max_binlog_cache_size on all its servers, and the proxy retries within a minute"
+                )));
             }
             if error.code == HA_FTS_INVALID_DOCID {
                 return Err(CompensationError::Never(

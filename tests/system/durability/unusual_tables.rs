@@ -109,17 +109,19 @@ async fn compensation_and_restore_return_their_rows() -> Result<()> {
 
 mod slow {
     use super::*;
+    use crate::durability::restarted_history::wait_until_archived;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn compensation_works_with_the_old_temporal_format() -> Result<()> {
-        let yaml =
-            "apiVersion: shardline/v1\nlocal: {options: ['--loose-mysql56-temporal-format=OFF']}\n";
+    async fn compensation_and_recovery_work_with_old_formats_and_hidden_keys() -> Result<()> {
+        let yaml = "apiVersion: shardline/v1\nlocal: {options: ['--loose-mysql56-temporal-format=OFF', \
+                    '--loose-sql-generate-invisible-primary-key=ON', \
+                    '--loose-show-gipk-in-create-table-and-information-schema=OFF']}\n";
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], Some(yaml)).await?;
         let mut client = cluster.connect().await?;
         let setup = [
             "CREATE DATABASE d",
             "USE d",
-            "CREATE TABLE anchor (id SERIAL) SINGLE ON s1",
+            "CREATE TABLE anchor (id INT) SINGLE ON s1",
             "CREATE TABLE t (at DATETIME) SINGLE ON s2",
             "CREATE TABLE exact (at DATETIME(3)) BROADCAST",
             "INSERT INTO t VALUES ('2020-01-02 03:04:05')",
@@ -134,6 +136,66 @@ mod slow {
         ensure!(
             sql::value(&mut client, "SELECT at FROM t FOR UPDATE").await? == "2020-01-02 03:04:05"
         );
+
+        let legacy = [
+            "CREATE TABLE legacy (at DATETIME(6)) SINGLE ON s2",
+            "INSERT INTO legacy VALUES ('2020-01-02 03:04:05')",
+        ];
+        sql::run(&mut client, &legacy).await?;
+        json(&cluster, &["backup", "archive", "set"]).await?;
+        let archive = cluster.dir().join("backups/archive");
+        wait_until_archived(&archive).await?;
+        sql::run(&mut client, &["UPDATE legacy SET at = '2021-01-02 03:04:05.678901'"]).await?;
+        wait_until_archived(&archive).await?;
+        let recovered =
+            UpCluster::start(&["--archive", &archive.display().to_string()], Some(yaml)).await?;
+        ensure!(
+            sql::value(&mut recovered.connect().await?, "SELECT at FROM d.legacy").await?
+                == "2021-01-02 03:04:05.678901"
+        );
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_undo_names_the_binlog_cache_that_it_exceeds() -> Result<()> {
+        let (mut cluster, _) = start().await?;
+        // Open connections would keep their limit.
+        let config = cluster.dir().join("limit.yaml");
+        std::fs::write(
+            &config,
+            "apiVersion: shardline/v1\nlocal: {options: ['--max-binlog-cache-size=131072']}\n",
+        )?;
+        cluster.stop().await?;
+        cluster.restart(&["--config", &config.display().to_string()]).await?;
+        let mut client = cluster.connect().await?;
+        let rows = Vec::from_iter((0..4_000).map(|id| format!("({id}, 0)"))).join(", ");
+        sql::run(
+            &mut client,
+            &[
+                "USE d",
+                "CREATE TABLE t (id INT PRIMARY KEY, v INT) SINGLE ON s2",
+                &format!("INSERT INTO t VALUES {rows}"),
+            ],
+        )
+        .await?;
+        let mut server = cluster.connect_shard("s2").await?;
+        leave_in_doubt(&cluster, &mut client, &["UPDATE t SET v = 1"]).await?;
+        sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+        wait::until("the limit is named", HANG, || async {
+            let shown = sql::rows(&mut cluster.connect().await?, "SHOW TRANSACTIONS")
+                .await?
+                .concat()
+                .concat();
+            ensure!(shown.contains("max_binlog_cache_size"), "{shown}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut server, &["SET GLOBAL max_binlog_cache_size = DEFAULT"]).await?;
+        wait::until("the undo", HANG, || async {
+            sql::value(&mut cluster.connect().await?, "SELECT SUM(v) s FROM d.t HAVING s = 0")
+                .await
+                .map(drop)
+        })
+        .await
     }
 }

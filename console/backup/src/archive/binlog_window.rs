@@ -91,6 +91,10 @@ impl WindowReader {
         let (table, change) = (rows.table().clone(), rows.change());
         let is_own = &*table.database == "_shardline";
         for images in rows {
+            // The checksum has matched, but MariaDB's old temporal format has no lengths. No branch has such rows.
+            if images.is_err() && !is_own {
+                break;
+            }
             let images = images?;
             for row in images.before.iter().chain(&images.after) {
                 let (Some(step), identity) = (&mut self.step, identity(&table, row)) else { break };
