@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use shardline_admin::{error::OperationError, server::place};
 use shardline_base::unix_s;
 use shardline_model::{
-    catalog::ServerAddress,
+    catalog::{ServerAddress, Shard},
     retention_clock::{self, RetentionClock},
 };
 use std::time::{Duration, Instant};
@@ -56,24 +56,36 @@ impl Operations {
                 continue;
             }
             let shards = Vec::from_iter(self.control.catalog().shards.values().cloned());
-            let servers = shards.iter().flat_map(|it| it.replicas.iter().chain([&it.primary]));
             // The monitor reports a server that does not respond.
             join_all(
-                servers.map(|it| tokio::time::timeout(SCHEDULE_PAUSE, self.adjust_expiry(it))),
+                shards.iter().map(|it| tokio::time::timeout(SCHEDULE_PAUSE, self.adjust_shard(it))),
             )
             .await;
         }
     }
 
-    async fn adjust_expiry(&self, address: &ServerAddress) -> Result<(), OperationError> {
+    /// The primary decides, because a delayed replica always has old branches.
+    async fn adjust_shard(&self, shard: &Shard) {
+        if let Ok(is_needed) = self.adjust_expiry(&shard.primary, true).await {
+            join_all(shard.replicas.iter().map(|it| self.adjust_expiry(it, is_needed))).await;
+        }
+    }
+
+    /// Returns whether the server's binary logs are needed.
+    async fn adjust_expiry(
+        &self,
+        address: &ServerAddress,
+        may_be_needed: bool,
+    ) -> Result<bool, OperationError> {
         let name = place(address);
         let mut server = self.control.server(&name, address).await?;
         let row = server.texts(EXPIRY).await?.concat();
-        let [seconds, is_needed] = row.as_slice() else { return Ok(()) };
+        let [seconds, has_branch] = row.as_slice() else { return Ok(false) };
+        let is_needed = may_be_needed && has_branch == "1";
         let seconds: u64 = seconds.parse().unwrap_or(0);
         let record =
             self.control.read_records::<u64>(SUSPENDED).into_iter().find(|it| it.name == name);
-        match (is_needed == "1", record) {
+        match (is_needed, record) {
             (true, record) if seconds > 0 => {
                 self.control.keep(SUSPENDED, &name, record.map(|it| it.version), &seconds).await?;
                 let error = server.run("SET GLOBAL binlog_expire_logs_seconds = 0").await.err();
@@ -94,6 +106,6 @@ impl Operations {
             }
             _ => {}
         }
-        Ok(())
+        Ok(is_needed)
     }
 }
