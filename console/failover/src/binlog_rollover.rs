@@ -1,5 +1,5 @@
 //! Takes a primary past binary log 999999. Semisynchronous replication compares file names as text,
-//! so from file 1000000 on every commit would count as acknowledged, until it is enabled anew.
+//! so from file 1000000 on every commit would count as acknowledged, until it is restarted.
 
 use crate::{Supervisor, SupervisorError, claim::Premise, member::Member};
 use shardline_model::catalog::Shard;
