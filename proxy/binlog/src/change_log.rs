@@ -81,6 +81,13 @@ impl ChangeLog {
         &self.tables
     }
 
+    /// Applies [`TableMap::with_precisions`] to each table.
+    pub fn set_precisions(&mut self, digits_of: impl Fn(&TableMap, usize) -> u8) {
+        for table in &mut self.tables {
+            *table = table.clone().with_precisions(|column| digits_of(table, column));
+        }
+    }
+
     /// Takes the savepoint names of the form `_shardline_KIND DATA`, in lower case.
     pub fn take_hints(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.hints)

@@ -31,13 +31,23 @@ pub enum ColumnType {
     Year,
     /// `DATE`.
     Date,
-    /// `TIME` in the format without fractional seconds: from before MySQL 5.6, or in a MariaDB
-    /// table created with `mysql56_temporal_format=OFF`.
-    OldTime,
-    /// `DATETIME` in the pre-5.6 format, without fractional seconds.
-    OldDateTime,
-    /// `TIMESTAMP` in the pre-5.6 format, without fractional seconds.
-    OldTimestamp,
+    /// `TIME` in the old format: from before MySQL 5.6, or in a MariaDB table created with
+    /// `mysql56_temporal_format=OFF`.
+    OldTime {
+        /// Fractional seconds precision, 0 to 6. It is not logged: see
+        /// [`TableMap::with_precisions`](crate::TableMap::with_precisions).
+        digits: u8,
+    },
+    /// `DATETIME` in the old format.
+    OldDateTime {
+        /// Fractional seconds precision, as in [`ColumnType::OldTime`].
+        digits: u8,
+    },
+    /// `TIMESTAMP` in the old format.
+    OldTimestamp {
+        /// Fractional seconds precision, as in [`ColumnType::OldTime`].
+        digits: u8,
+    },
     /// `TIME` (`MYSQL_TYPE_TIME2`).
     Time {
         /// Fractional seconds precision, 0 to 6.
@@ -135,9 +145,9 @@ impl ColumnType {
             }
             13 => Self::Year,
             10 | 14 => Self::Date,
-            11 => Self::OldTime,
-            12 => Self::OldDateTime,
-            7 => Self::OldTimestamp,
+            11 => Self::OldTime { digits: 0 },
+            12 => Self::OldDateTime { digits: 0 },
+            7 => Self::OldTimestamp { digits: 0 },
             19 => Self::Time { digits: digits(metadata)? },
             18 => Self::DateTime { digits: digits(metadata)? },
             17 => Self::Timestamp { digits: digits(metadata)? },
@@ -165,6 +175,16 @@ impl ColumnType {
             (248, 1..=4 | 8) => Ok(Self::Set { bytes: length }),
             (254, _) => Ok(Self::Char { bytes: u16::from(length) }),
             _ => Err(DecodeError::Invalid { field: "column metadata" }),
+        }
+    }
+
+    /// The precision of a type whose precision is not logged.
+    pub(crate) fn unlogged_precision(&mut self) -> Option<&mut u8> {
+        match self {
+            Self::OldTime { digits }
+            | Self::OldDateTime { digits }
+            | Self::OldTimestamp { digits } => Some(digits),
+            _ => None,
         }
     }
 

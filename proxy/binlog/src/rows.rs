@@ -126,6 +126,11 @@ impl Rows {
         &self.table
     }
 
+    /// Applies [`TableMap::with_precisions`] to the table.
+    pub fn with_precisions(self, digits_of: impl Fn(usize) -> u8) -> Self {
+        Self { table: self.table.with_precisions(digits_of), ..self }
+    }
+
     /// Returns whether the rows were inserted, updated or deleted.
     pub fn change(&self) -> ChangeKind {
         self.change

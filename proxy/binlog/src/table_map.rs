@@ -10,6 +10,7 @@ use crate::{
     reader::{Reader, text},
 };
 use bytes::Bytes;
+use std::sync::Arc;
 
 mod encode;
 mod metadata;
@@ -121,13 +122,33 @@ impl TableMap {
             return Err(DecodeError::Invalid { field: "column metadata" });
         }
         metadata::read(&mut reader, family, &mut columns)?;
-        if &*database == "_shardline" && matches!(&*table, "branch" | "gtx") {
-            // With `mysql56_temporal_format` off, their DATETIME(6) is logged without its precision. Nothing reads it.
-            for column in columns.iter_mut().filter(|it| it.kind == ColumnType::OldDateTime) {
-                column.kind = ColumnType::Int { bytes: 8 };
+
+        let mut map = Self { id, database, table, columns };
+        // The commit protocol's own tables are read without their definitions.
+        if &*map.database == "_shardline" && matches!(&*map.table, "branch" | "gtx") {
+            map.set_precisions(|_| 6);
+        }
+        Ok(map)
+    }
+
+    /// Completes the columns in the old temporal format. MariaDB does not log their fractional
+    /// seconds precision, which determines the length of a value. `digits_of` gives it by column index.
+    pub fn with_precisions(self: Arc<Self>, digits_of: impl Fn(usize) -> u8) -> Arc<Self> {
+        let is_incomplete = |mut kind: ColumnType| kind.unlogged_precision().is_some();
+        if !self.columns.iter().any(|it| is_incomplete(it.kind)) {
+            return self;
+        }
+        let mut map = Arc::unwrap_or_clone(self);
+        map.set_precisions(digits_of);
+        Arc::new(map)
+    }
+
+    fn set_precisions(&mut self, digits_of: impl Fn(usize) -> u8) {
+        for (index, column) in self.columns.iter_mut().enumerate() {
+            if let Some(digits) = column.kind.unlogged_precision() {
+                *digits = digits_of(index).min(6);
             }
         }
-        Ok(Self { id, database, table, columns })
     }
 }
 

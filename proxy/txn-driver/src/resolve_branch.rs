@@ -286,6 +286,10 @@ impl BranchResolver {
                 Err(DefinitionError::Control(error)) => return Err(error.into()),
                 Err(DefinitionError::Undo(error)) => return Err(error.into()),
             };
+        log.set_precisions(|map, column| {
+            let table = definitions.get(&(map.database.to_string(), map.table.to_string()));
+            table.and_then(|it| it.columns.get(column)).map_or(0, |it| it.kind.precision())
+        });
         let mode = held.connection.query("SELECT @@global.sql_mode").await?.rows.pop();
         let mode = shardline_mysql::connection::text(&mode.unwrap_or_default(), 0);
         let undo = Undo {

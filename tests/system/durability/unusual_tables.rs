@@ -111,6 +111,28 @@ mod slow {
     use super::*;
     use crate::durability::restarted_history::wait_until_archived;
 
+    /// Creates and fills a table with each temporal type in each precision.
+    fn fractional_seconds() -> Vec<String> {
+        let columns = (0..=6)
+            .map(|n| format!("t{n} TIME({n}), d{n} DATETIME({n}), s{n} TIMESTAMP({n}) NULL"));
+        let rows = [
+            "'-838:59:58.123456', '9999-12-31 23:59:58.123456', '2038-01-18 03:14:07.123456'",
+            "'838:59:58.987654', '1000-01-01 00:00:00.000001', '1970-01-02 00:00:01.000001'",
+            "'-00:00:00.100001', '2024-02-29 12:34:56.789012', '2024-02-29 12:34:56.789012'",
+            "'00:00:00', '0000-00-00 00:00:00', '0000-00-00 00:00:00'",
+        ];
+        let rows =
+            rows.iter().enumerate().map(|(id, row)| format!("({}, {id})", [*row; 7].join(", ")));
+        vec![
+            "SET sql_mode = ''".to_owned(),
+            format!(
+                "CREATE TABLE exact ({}, id INT PRIMARY KEY) SINGLE ON s2",
+                Vec::from_iter(columns).join(", ")
+            ),
+            format!("INSERT INTO exact VALUES {}", Vec::from_iter(rows).join(", ")),
+        ]
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn compensation_and_recovery_work_with_old_formats_and_hidden_keys() -> Result<()> {
         let yaml = "apiVersion: shardline/v1\nlocal: {options: ['--loose-mysql56-temporal-format=OFF', \
@@ -123,19 +145,21 @@ mod slow {
             "USE d",
             "CREATE TABLE anchor (id INT) SINGLE ON s1",
             "CREATE TABLE t (at DATETIME) SINGLE ON s2",
-            "CREATE TABLE exact (at DATETIME(3)) BROADCAST",
             "INSERT INTO t VALUES ('2020-01-02 03:04:05')",
         ];
         sql::run(&mut client, &setup).await?;
-        ensure!(
-            is_mysql()
-                || sql::error_of(&mut client, "INSERT INTO exact VALUES (NULL)").await? == 1235
-        );
-        leave_in_doubt(&cluster, &mut client, &["DELETE FROM t"]).await?;
+        let exact = fractional_seconds();
+        sql::run(&mut client, &exact).await?;
+        let read = "SELECT * FROM exact ORDER BY id FOR UPDATE";
+        let before = sql::rows(&mut client, read).await?;
+        let writes =
+            ["DELETE FROM t", "UPDATE exact SET id = id + 10", "DELETE FROM exact LIMIT 2"];
+        leave_in_doubt(&cluster, &mut client, &writes).await?;
         sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
         ensure!(
             sql::value(&mut client, "SELECT at FROM t FOR UPDATE").await? == "2020-01-02 03:04:05"
         );
+        ensure!(sql::rows(&mut client, read).await? == before);
 
         let legacy = [
             "CREATE TABLE legacy (at DATETIME(6)) SINGLE ON s2",

@@ -156,10 +156,6 @@ impl TableDefinition {
 impl ColumnDefinition {
     fn from_row(row: &TextRow) -> Option<Self> {
         let number = |place| at(row, place).parse::<u64>().unwrap_or(0);
-        // The binlog does not tell the length of such a value.
-        if number(5) > 0 && at(row, 2).contains("mariadb-5.3") {
-            return None;
-        }
         let extra = at(row, 6).to_ascii_uppercase();
         let kind = SqlType::from_text(at(row, 1), at(row, 2), at(row, 3), number(4), number(5))?;
         let generated = if extra.contains("VIRTUAL GENERATED") {

@@ -125,18 +125,30 @@ impl SqlType {
         })
     }
 
+    /// The fractional seconds precision of a temporal type, or else 0.
+    pub fn precision(&self) -> u8 {
+        match self {
+            Self::Time { digits } | Self::DateTime { digits } | Self::Timestamp { digits } => {
+                *digits
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether the `logged` type is compatible. If not, the table was altered after logging.
     pub(crate) fn fits(&self, logged: ColumnType) -> bool {
         use ColumnType as C;
         match (self, logged) {
             (Self::Int { bytes, .. }, C::Int { bytes: logged }) => *bytes == logged,
-            (Self::Time { digits }, C::Time { digits: logged })
-            | (Self::DateTime { digits }, C::DateTime { digits: logged })
-            | (Self::Timestamp { digits }, C::Timestamp { digits: logged }) => *digits == logged,
-            // In the old formats, the table map does not show whether there are fractional seconds.
-            (Self::Time { digits }, C::OldTime)
-            | (Self::DateTime { digits }, C::OldDateTime)
-            | (Self::Timestamp { digits }, C::OldTimestamp) => *digits == 0,
+            (Self::Time { digits }, C::Time { digits: logged } | C::OldTime { digits: logged })
+            | (
+                Self::DateTime { digits },
+                C::DateTime { digits: logged } | C::OldDateTime { digits: logged },
+            )
+            | (
+                Self::Timestamp { digits },
+                C::Timestamp { digits: logged } | C::OldTimestamp { digits: logged },
+            ) => *digits == logged,
             (Self::Binary { length }, C::Char { bytes }) => *length == usize::from(bytes),
             (Self::Uuid | Self::Inet6, C::Char { bytes }) => bytes == 16,
             (Self::Inet4, C::Char { bytes }) => bytes == 4,
@@ -177,7 +189,7 @@ mod tests {
         let int = SqlType::Int { bytes: 4, unsigned: false };
         assert!(int.fits(ColumnType::Int { bytes: 4 }));
         assert!(!int.fits(ColumnType::Int { bytes: 8 }));
-        assert!(!SqlType::Time { digits: 3 }.fits(ColumnType::OldTime));
+        assert!(!SqlType::Time { digits: 3 }.fits(ColumnType::OldTime { digits: 0 }));
         assert!(!SqlType::Enum.fits(ColumnType::Set { bytes: 1 }));
     }
 }

@@ -24,9 +24,13 @@ pub(crate) fn decode(reader: &mut Reader, column: &Column) -> Result<Value, Deco
             year => 1900 + u16::from(year),
         }),
         ColumnType::Date => Value::Date(Date::decode(reader)?),
-        ColumnType::OldTime => Value::Time(Time::decode_old(reader)?),
-        ColumnType::OldDateTime => Value::DateTime(DateTime::decode_old(reader)?),
-        ColumnType::OldTimestamp => Value::Timestamp(Timestamp::decode_old(reader)?),
+        ColumnType::OldTime { digits } => Value::Time(Time::decode_old(reader, digits)?),
+        ColumnType::OldDateTime { digits } => {
+            Value::DateTime(DateTime::decode_old(reader, digits)?)
+        }
+        ColumnType::OldTimestamp { digits } => {
+            Value::Timestamp(Timestamp::decode_old(reader, digits)?)
+        }
         ColumnType::Time { digits } => Value::Time(Time::decode(reader, digits)?),
         ColumnType::DateTime { digits } => Value::DateTime(DateTime::decode(reader, digits)?),
         ColumnType::Timestamp { digits } => Value::Timestamp(Timestamp::decode(reader, digits)?),

@@ -77,6 +77,17 @@ fn fraction(reader: &mut Reader, digits: u8) -> Result<u32, DecodeError> {
         .ok_or(DecodeError::Invalid { field })
 }
 
+/// Reads a number of MariaDB's old format, in units of its precision, and returns microseconds.
+fn old_micros(
+    reader: &mut Reader,
+    bytes: usize,
+    digits: u8,
+    field: &'static str,
+) -> Result<u64, DecodeError> {
+    let unit = 10u64.pow(6 - u32::from(digits.min(6)));
+    reader.uint_be(bytes, field)?.checked_mul(unit).ok_or(DecodeError::Invalid { field })
+}
+
 impl Date {
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, DecodeError> {
         let bits = reader.uint(3, "date")?;
@@ -124,8 +135,32 @@ impl Time {
         })
     }
 
-    /// Decodes the pre-5.6 format: a signed integer whose decimal digits are `HHHMMSS`.
-    pub(crate) fn decode_old(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Decodes MariaDB's old format with fractional seconds: the time since -839:00:00.
+    fn decode_old_fractional(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
+        const ZERO_MICROS: u64 = 839 * 3_600 * 1_000_000;
+        let field = "time";
+        let bytes = [3, 4, 4, 5, 5, 5, 6][usize::from(digits.min(6))];
+        let stored = old_micros(reader, bytes, digits, field)?;
+        let magnitude = stored.abs_diff(ZERO_MICROS);
+        if magnitude >= ZERO_MICROS {
+            return Err(DecodeError::Invalid { field });
+        }
+        let seconds = magnitude / 1_000_000;
+        Ok(Self {
+            negative: stored < ZERO_MICROS,
+            hours: (seconds / 3_600) as u16,
+            minutes: (seconds / 60 % 60) as u8,
+            seconds: (seconds % 60) as u8,
+            micros: (magnitude % 1_000_000) as u32,
+            digits,
+        })
+    }
+
+    /// Decodes the old format. Without fractional seconds, it is a signed integer `HHHMMSS`.
+    pub(crate) fn decode_old(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
+        if digits > 0 {
+            return Self::decode_old_fractional(reader, digits);
+        }
         let field = "time";
         let bits = reader.uint(3, field)? as u32;
         let number = ((bits << 8) as i32) >> 8;
@@ -158,8 +193,28 @@ impl DateTime {
         Self::from_parts(date, time >> 12, time >> 6 & 63, time & 63, micros, digits)
     }
 
-    /// Decodes the pre-5.6 format: an integer whose decimal digits are `YYYYMMDDhhmmss`.
-    pub(crate) fn decode_old(reader: &mut Reader) -> Result<Self, DecodeError> {
+    /// Decodes MariaDB's old format with fractional seconds: a duration in years of 13 months of 32 days.
+    fn decode_old_fractional(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
+        let bytes = [5, 6, 6, 7, 7, 7, 8][usize::from(digits.min(6))];
+        let stored = old_micros(reader, bytes, digits, "datetime")?;
+        let (seconds, micros) = (stored / 1_000_000, (stored % 1_000_000) as u32);
+        let days = seconds / 86_400;
+        let date = Date::from_parts(days / 32 / 13, days / 32 % 13, days % 32)?;
+        Self::from_parts(
+            date,
+            seconds / 3_600 % 24,
+            seconds / 60 % 60,
+            seconds % 60,
+            micros,
+            digits,
+        )
+    }
+
+    /// Decodes the old format. Without fractional seconds, it is an integer `YYYYMMDDhhmmss`.
+    pub(crate) fn decode_old(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
+        if digits > 0 {
+            return Self::decode_old_fractional(reader, digits);
+        }
         let number = reader.u64("datetime")?;
         let (days, time) = (number / 1_000_000, number % 1_000_000);
         let date = Date::from_parts(days / 10_000, days / 100 % 100, days % 100)?;
@@ -188,8 +243,17 @@ impl Timestamp {
         Ok(Self { seconds, micros: fraction(reader, digits)?, digits })
     }
 
-    pub(crate) fn decode_old(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self { seconds: reader.u32("timestamp")?, ..Self::default() })
+    /// Decodes the old format, which is little-endian only without fractional seconds.
+    pub(crate) fn decode_old(reader: &mut Reader, digits: u8) -> Result<Self, DecodeError> {
+        let field = "timestamp";
+        if digits == 0 {
+            return Ok(Self { seconds: reader.u32(field)?, ..Self::default() });
+        }
+        let seconds = reader.uint_be(4, field)? as u32;
+        match old_micros(reader, fraction_bytes(digits), digits, field)? {
+            micros @ ..1_000_000 => Ok(Self { seconds, micros: micros as u32, digits }),
+            _ => Err(DecodeError::Invalid { field }),
+        }
     }
 
     /// Converts the timestamp to a date and time in UTC.

@@ -32,13 +32,13 @@ fn negative_times_count_their_fraction_down() {
 #[test]
 fn old_forms() {
     let minus = (-8_385_959i32).to_le_bytes();
-    let text = Time::decode_old(&mut reader(&minus[..3])).map(|time| time.to_string());
+    let text = Time::decode_old(&mut reader(&minus[..3]), 0).map(|time| time.to_string());
     assert_eq!(text.as_deref(), Ok("-838:59:59"));
     let number = 20_261_121_235_958u64.to_le_bytes();
-    let text = DateTime::decode_old(&mut reader(&number)).map(|date| date.to_string());
+    let text = DateTime::decode_old(&mut reader(&number), 0).map(|date| date.to_string());
     assert_eq!(text.as_deref(), Ok("2026-11-21 23:59:58"));
-    assert!(Time::decode_old(&mut reader(&[99, 0, 0])).is_err());
-    assert!(DateTime::decode_old(&mut reader(&[99, 0, 0, 0, 0, 0, 0, 0])).is_err());
+    assert!(Time::decode_old(&mut reader(&[99, 0, 0]), 0).is_err());
+    assert!(DateTime::decode_old(&mut reader(&[99, 0, 0, 0, 0, 0, 0, 0]), 0).is_err());
 }
 
 #[test]
