@@ -36,6 +36,7 @@ mod overwrites;
 mod paused;
 mod rebuild_order;
 mod rebuilds;
+mod recovery_time;
 mod replayed_ddl;
 mod restarted_history;
 mod restore;

@@ -8,11 +8,14 @@ use super::{
 };
 use shardline_admin::error::OperationError;
 use shardline_binlog::{
-    ChangeKind, DecodeError, Decoder, EventBody, Row, Rows, TableMap, Value,
+    ChangeKind, DecodeError, Decoder, EventBody, EventHeader, Row, Rows, TableMap, Value,
     control::Checksum,
     gtid::executed::{ExecutedGtids, Gtid},
 };
-use shardline_model::id::ShardId;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    id::ShardId,
+};
 use shardline_txn::{
     outcome::Decision,
     sql::{PREPARED, participants_of, state_number},
@@ -31,6 +34,7 @@ const ROWS_MAX: usize = 10_000_000;
 /// Reads a shard's binlog window around `at`. Blocks the thread.
 pub(super) fn read_window(
     place: &ArchiveDir,
+    catalog: &Catalog,
     shard: ShardId,
     at: &ShardPosition,
 ) -> Result<BinlogWindow, OperationError> {
@@ -49,9 +53,12 @@ pub(super) fn read_window(
                     return Ok(reader.trail);
                 }
                 reader.is_behind = !at.gtid.has(&ExecutedGtids::of(gtid.clone()));
-                reader.step = Some(LocalTransaction { gtid, makes: None, needs: Vec::new() });
+                let logged_s =
+                    EventHeader::decode(&event).map_or(u64::MAX, |it| it.timestamp.into());
+                reader.step =
+                    Some(LocalTransaction { gtid, logged_s, makes: None, needs: Vec::new() });
             }
-            match decoder.decode(event).and_then(|event| reader.read(event.body, shard)) {
+            match decoder.decode(event).and_then(|event| reader.read(event.body, catalog, shard)) {
                 Err(error) if error.is_corruption() => {
                     return Err(broken(path, &error.to_string()));
                 }
@@ -77,12 +84,23 @@ struct WindowReader {
 }
 
 impl WindowReader {
-    fn read(&mut self, body: EventBody, shard: ShardId) -> Result<(), DecodeError> {
+    fn read(
+        &mut self,
+        body: EventBody,
+        catalog: &Catalog,
+        shard: ShardId,
+    ) -> Result<(), DecodeError> {
         match body {
             EventBody::Payload(inner) => {
-                inner.into_iter().try_for_each(|one| self.read(one.body, shard))
+                inner.into_iter().try_for_each(|one| self.read(one.body, catalog, shard))
             }
-            EventBody::Rows(rows) => self.read_rows(rows, shard),
+            EventBody::Rows(rows) => {
+                let rows = match catalog.table(&rows.table().database, &rows.table().table) {
+                    Some(table) => rows.with_precisions(|column| precision(table, column)),
+                    None => rows,
+                };
+                self.read_rows(rows, shard)
+            }
             _ => Ok(()),
         }
     }
@@ -91,7 +109,8 @@ impl WindowReader {
         let (table, change) = (rows.table().clone(), rows.change());
         let is_own = &*table.database == "_shardline";
         for images in rows {
-            // The checksum has matched, but MariaDB's old temporal format has no lengths. No branch has such rows.
+            // The checksum has matched, so this is the old temporal format in a table that the catalog lacks,
+            // or has with other columns. DDL waits for branches, so none of the point has such rows.
             if images.is_err() && !is_own {
                 break;
             }
@@ -155,6 +174,12 @@ impl WindowReader {
             before.push_back(step);
         }
     }
+}
+
+/// The number in a column's type, such as `datetime(3)`.
+fn precision(table: &Table, column: usize) -> u8 {
+    let declared = table.columns.get(column).and_then(|it| it.column_type.split(['(', ')']).nth(1));
+    declared.and_then(|digits| digits.parse().ok()).unwrap_or(0)
 }
 
 /// The first two columns of a branch or a decision.

@@ -23,6 +23,8 @@ pub(super) enum TxnEvent {
 #[derive(Clone, Debug)]
 pub(super) struct LocalTransaction {
     pub(super) gtid: Gtid,
+    /// The time of its GTID event, in Unix seconds.
+    pub(super) logged_s: u64,
     pub(super) makes: Option<TxnEvent>,
     /// Dependencies. A commit depends on its branches. A change to a branch's rows depends on that
     /// transaction's commit, if any, because the branch can no longer be compensated.
@@ -36,6 +38,8 @@ pub(super) struct BinlogWindow {
     pub(super) before: VecDeque<LocalTransaction>,
     /// The transactions after the point, with none skipped.
     pub(super) behind: Vec<LocalTransaction>,
+    /// How many of them precede the recovery's target time.
+    pub(super) due: usize,
     /// Commits whose record the shard had not yet deleted at the point.
     pub(super) remembered: HashSet<Xid>,
     /// Whether the run ends here and another server's binlog continues.
@@ -57,9 +61,10 @@ pub(super) fn compute_cut(
         commit.is_some_and(|(anchor, count)| *count > 0 || trails[anchor].remembered.contains(&xid))
     };
     let breaks_off = |shard| trails.get(shard).is_some_and(|trail| trail.breaks_off);
-    let mut taken: BTreeMap<ShardId, usize> = BTreeMap::new();
+    let due = trails.iter().map(|(shard, trail)| (*shard, trail.due));
+    let mut taken: BTreeMap<ShardId, usize> = due.filter(|(_, count)| *count > 0).collect();
     let mut open: Vec<&LocalTransaction> =
-        trails.values().flat_map(|trail| &trail.before).collect();
+        trails.values().flat_map(|it| it.before.iter().chain(&it.behind[..it.due])).collect();
     while let Some(step) = open.pop() {
         for fact in &step.needs {
             match (made.get(fact), fact) {
@@ -100,7 +105,7 @@ mod tests {
                     _ => (None, vec![TxnEvent::Commit(xid)]),
                 };
                 let gtid = Gtid::Mariadb(MariadbGtid { domain: 0, server: 1, sequence: 1 });
-                LocalTransaction { gtid, makes, needs }
+                LocalTransaction { gtid, logged_s: 0, makes, needs }
             };
             let (before, behind) = log.split_once('|').expect("a moment");
             let before = before.split_whitespace().map(step).collect();
@@ -124,6 +129,13 @@ mod tests {
             let taken = [0, 1].map(|shard| taken.get(&ShardId(shard)).copied().unwrap_or(0));
             assert_eq!(taken, expected, "{logs:?}");
         }
+    }
+
+    #[test]
+    fn transactions_before_the_target_time_bring_their_causes() {
+        let mut trails = trails(["| b1 b2", "| c1 c2"]);
+        trails.entry(ShardId(1)).or_default().due = 1;
+        assert_eq!(compute_cut(&trails), Some([(ShardId(0), 1), (ShardId(1), 1)].into()));
     }
 
     #[test]

@@ -33,7 +33,7 @@ const SHORT_TAIL_BYTES: u64 = 16 << 10;
 /// The time to recover to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryTarget {
-    at_ms: u64,
+    pub(super) at_ms: u64,
     /// Which occurrence, if the clock has shown that time more than once.
     occurrence: Option<NonZeroUsize>,
 }
@@ -154,7 +154,7 @@ impl ArchiveDir {
         let edges = self.days().into_iter().filter_map(|day| self.edges(day).transpose());
         let (firsts, lasts): (Vec<_>, Vec<_>) = edges.collect::<Result<_, _>>()?;
         let first = firsts.into_iter().min_by_key(RecoveryPoint::order);
-        Ok(first.zip(lasts.into_iter().max_by_key(RecoveryPoint::order)))
+        Ok(first.zip(lasts.into_iter().reduce(RecoveryPoint::later)))
     }
 
     /// Reads the newest recovery point.
@@ -232,6 +232,19 @@ impl ArchiveDir {
         })
     }
 
+    /// Finds the point after `point`, if nothing but transactions lies between them.
+    pub(super) fn continuation(
+        &self,
+        point: &RecoveryPoint,
+    ) -> Result<Option<RecoveryPoint>, OperationError> {
+        let day = point.at_ms / DAY_MS;
+        let points = self.points(day)?.into_iter().chain(self.points(day + 1)?);
+        let next = points.skip_while(|it| it != point).nth(1);
+        Ok(next.filter(|next| {
+            next.at_ms > point.at_ms && next.catalog == point.catalog && next.runs() == point.runs()
+        }))
+    }
+
     /// Finds the last recovery point that was sampled by `at_ms`, even if the clock was behind.
     pub(super) fn point_before(&self, at_ms: u64) -> Result<Option<RecoveryPoint>, OperationError> {
         let is_before = |it: &RecoveryPoint| it.at_ms <= at_ms && it.clock_reset_ms <= Some(at_ms);
@@ -302,6 +315,22 @@ mod tests {
         for (line, is_intact) in [("{\"at", true), ("{\"at\n", false)] {
             fs::write(place.points_file(1), line).expect("written");
             assert_eq!(place.check_last_point(&point((9, 5))).is_ok(), is_intact);
+        }
+    }
+
+    #[test]
+    fn catalogs_and_positions_order_the_points_of_earlier_releases() {
+        use super::super::record::ShardPosition;
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        for (day, catalog, run, gtid) in
+            [(40, 1, 1, "0-1-5"), (30, 1, 1, "0-1-6"), (20, 1, 2, "0-2-3"), (10, 2, 2, "0-2-3")]
+        {
+            let position = ShardPosition { run, gtid: gtid.parse().expect("a position") };
+            let shards = [(shardline_model::id::ShardId(1), position)].into();
+            let point = RecoveryPoint { catalog, shards, ..point((day * DAY_MS, 0)) };
+            place.add_points(std::slice::from_ref(&point)).expect("stored");
+            assert_eq!(place.last().expect("read"), point);
         }
     }
 

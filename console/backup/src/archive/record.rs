@@ -101,6 +101,30 @@ impl RecoveryPoint {
     pub(super) fn order(&self) -> (Option<u64>, u64) {
         (self.clock_reset_ms, self.at_ms)
     }
+
+    /// The run of each shard.
+    pub(super) fn runs(&self) -> Vec<(ShardId, u32)> {
+        self.shards.iter().map(|(id, at)| (*id, at.run)).collect()
+    }
+
+    /// Whether its shards have all transactions of `other`, and more.
+    pub(super) fn extends(&self, other: &Self) -> bool {
+        let covers = |one: &Self, other: &Self| {
+            let has = |(id, at): (&ShardId, &ShardPosition)| {
+                one.shards.get(id).is_none_or(|own| own.gtid.has(&at.gtid))
+            };
+            other.shards.iter().all(has)
+        };
+        covers(self, other) && !covers(other, self)
+    }
+
+    /// Returns the later of two points of one archive. Earlier releases did not record that the clock
+    /// was set back, so times decide last. Catalog numbers only rise, and so do the positions of a run.
+    pub(super) fn later(self, other: Self) -> Self {
+        let key =
+            |one: &Self, other: &Self| (one.catalog, one.runs(), one.extends(other), one.order());
+        if key(&self, &other) > key(&other, &self) { self } else { other }
+    }
 }
 
 /// Serializes GTID positions in the servers' text format.

@@ -3,7 +3,7 @@
 use super::{
     accounts::without_accounts,
     binlog_window::read_window,
-    consistent_cut::compute_cut,
+    consistent_cut::{LocalTransaction, compute_cut},
     directory::ArchiveDir,
     files::unpack,
     large_statements::split,
@@ -50,9 +50,39 @@ const CONSUME_LAST_GTID: &str = "\nEXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 
 pub struct RecoveryPlan {
     place: ArchiveDir,
     point: RecoveryPoint,
+    remainder: Option<Remainder>,
     /// The catalog at the recovery point.
     pub catalog: Catalog,
     routes: BTreeMap<ShardId, ReplayPlan>,
+}
+
+/// The transactions between a recovery point and the target time.
+#[derive(Clone, Debug)]
+struct Remainder {
+    /// They were logged before this Unix time. A binlog has only whole seconds.
+    until_s: u64,
+    /// The next recovery point, which bounds them whatever the servers' clocks show.
+    limit: RecoveryPoint,
+}
+
+impl Remainder {
+    fn find(
+        place: &ArchiveDir,
+        point: &RecoveryPoint,
+        target: Option<RecoveryTarget>,
+    ) -> Result<Option<Self>, OperationError> {
+        let until_s = target.map_or(0, |it| it.at_ms / 1_000);
+        if until_s * 1_000 <= point.at_ms {
+            return Ok(None);
+        }
+        Ok(place.continuation(point)?.map(|limit| Self { until_s, limit }))
+    }
+
+    fn has(&self, shard: ShardId, transaction: &LocalTransaction) -> bool {
+        let gtid = ExecutedGtids::of(transaction.gtid.clone());
+        transaction.logged_s < self.until_s
+            && self.limit.shards.get(&shard).is_some_and(|it| it.gtid.has(&gtid))
+    }
 }
 
 /// The restore target of one shard.
@@ -65,7 +95,7 @@ pub struct RestoreTarget {
 }
 
 impl RecoveryPlan {
-    /// Plans a restore to the last recovery point at or before `target` (`None`: the latest).
+    /// Plans a restore to `target` (`None`: the latest recovery point), from the last point before it.
     /// Blocks the thread while it verifies the dumps.
     ///
     /// # Errors
@@ -101,7 +131,11 @@ impl RecoveryPlan {
                 Ok(_) | Err(_) => {}
             }
             match target.map_or_else(|| place.last(), |target| place.point(target)) {
-                Ok(point) => found.push((place, point)),
+                Ok(point) => {
+                    // An earlier generation's clock may have been ahead.
+                    found.retain(|(_, earlier)| target.is_some() || !point.extends(earlier));
+                    found.push((place, point));
+                }
                 Err(missing) => {
                     hints.extend(missing.hint.clone());
                     error = if hints.is_empty() { missing } else { missing.hint(hints.join("; ")) };
@@ -126,6 +160,7 @@ impl RecoveryPlan {
                 Ok(routes) => {
                     return Ok(Self {
                         catalog: place.catalog(point.catalog)?,
+                        remainder: Remainder::find(&place, &point, target)?,
                         place,
                         point,
                         routes,
@@ -155,9 +190,9 @@ impl RecoveryPlan {
         zones.collect()
     }
 
-    /// Time of the recovery point, in Unix milliseconds.
+    /// The time that the restore reaches, in Unix milliseconds.
     pub fn at_ms(&self) -> u64 {
-        self.point.at_ms
+        self.remainder.as_ref().map_or(self.point.at_ms, |it| it.until_s * 1_000)
     }
 
     /// Restores all shards to the state that a crash at the recovery point would have left.
@@ -362,14 +397,20 @@ impl RecoveryPlan {
         Ok(())
     }
 
-    /// Advances shards past the recovery point as needed for a consistent cut. Blocks the thread.
+    /// Advances shards past the recovery point to the target time, and then as needed for a consistent
+    /// cut. Blocks the thread.
     fn advance_to_consistent_cut(mut self) -> Result<Self, OperationError> {
-        if self.point.shards.len() < 2 {
+        if self.point.shards.len() < 2 && self.remainder.is_none() {
             return Ok(self);
         }
         let mut trails = BTreeMap::new();
         for (shard, at) in &self.point.shards {
-            trails.insert(*shard, read_window(&self.place, *shard, at)?);
+            let mut window = read_window(&self.place, &self.catalog, *shard, at)?;
+            if let Some(remainder) = &self.remainder {
+                window.due =
+                    window.behind.iter().take_while(|it| remainder.has(*shard, it)).count();
+            }
+            trails.insert(*shard, window);
         }
         let steps = compute_cut(&trails).ok_or_else(|| {
             let message = "cannot find a consistent recovery point this close to a failover";

@@ -1,0 +1,38 @@
+//! A point-in-time recovery has exactly the transactions before the requested second.
+
+use super::restarted_history::wait_until_archived;
+use crate::operations::json;
+use anyhow::{Result, ensure};
+use shardline_admin::time::format_utc;
+use shardline_base::unix_s;
+use shardline_tests::{UpCluster, sql};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_continues_from_its_point_to_the_requested_time() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, logged_s INT) SHARD BY HASH (id)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    let archive = cluster.dir().join("backups/archive");
+    wait_until_archived(&archive).await?;
+
+    let target_s = unix_s() + 2;
+    for id in (0..1_000_000).take_while(|_| unix_s() <= target_s) {
+        sql::run(&mut client, &[format!("INSERT INTO d.t VALUES ({id}, UNIX_TIMESTAMP())")])
+            .await?;
+    }
+    wait_until_archived(&archive).await?;
+
+    let (path, at) = (archive.display().to_string(), format_utc(target_s));
+    let recovered = UpCluster::start(&["--archive", &path, "--at", &at], None).await?;
+    let earlier = format!("SELECT COUNT(*), MAX(id) FROM d.t WHERE logged_s < {target_s}");
+    let expected = sql::rows(&mut client, &earlier).await?;
+    let found =
+        sql::rows(&mut recovered.connect().await?, "SELECT COUNT(*), MAX(id) FROM d.t").await?;
+    ensure!(found == expected, "{found:?} instead of {expected:?}");
+    Ok(())
+}
