@@ -2,7 +2,7 @@
 //! so from file 1000000 on every commit would count as acknowledged, until it is restarted.
 
 use crate::{Supervisor, SupervisorError, claim::Premise, member::Member};
-use shardline_model::catalog::Shard;
+use shardline_model::{catalog::Shard, supervision::NoteKind};
 use shardline_mysql::version::status_statement;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
@@ -63,7 +63,14 @@ async fn check(
     }
     // The lock waits for the commits in progress, blocks all others, and ends with the connection.
     primary.execute("SET SESSION lock_wait_timeout = 2").await?;
-    primary.execute("FLUSH TABLES WITH READ LOCK").await?;
+    if let Err(error) = primary.execute("FLUSH TABLES WITH READ LOCK").await {
+        let text = format!(
+            "from binary log {rollover} on, commits do not wait for a replica until the supervisor \
+             gets a global read lock; end the primary's long queries"
+        );
+        supervisor.note(shard, NoteKind::Refused, &text).await;
+        return Err(error.into());
+    }
     for _ in number..rollover {
         primary.execute("FLUSH LOCAL BINARY LOGS").await?;
     }

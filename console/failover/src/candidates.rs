@@ -1,6 +1,7 @@
 //! Chooses the server to promote, and lists what a forced promotion may lose. No I/O.
 
 use crate::{
+    group::CAUSES_OF_LAG,
     lost_commits::CERTAIN_LOSS,
     probe::{ServerStatus, ShardProbe},
     record::{GroupRecord, Promotion},
@@ -134,8 +135,8 @@ pub(crate) fn possible_losses(
             || known.instance != candidate.status.instance
         {
             losses.push(format!(
-                "commits that only {name} acknowledged, if they are no longer on its disk: it \
-                 restarted or stopped, and has not caught up since"
+                "commits that {name} should have, if they are not on its disk: it has not caught \
+                 up since {CAUSES_OF_LAG}"
             ));
         }
     }

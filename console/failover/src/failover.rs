@@ -117,13 +117,7 @@ impl Supervisor {
         // It fails if the server has restarted since its history was read.
         new.execute("DO 0").await?;
         self.set_primary(shard, since, &primary, promotion).await?;
-        for name in sequences {
-            if let Err(error) = sequences::skip_cached_values(new, name).await {
-                let text =
-                    format!("sequence {name} may repeat values; advance it with SETVAL: {error}");
-                self.note(shard, NoteKind::Refused, &text).await;
-            }
-        }
+        self.advance_sequences(shard, new, sequences).await;
         new.lead().await?;
 
         claims.retain(|claim| promotion.followers.contains(&place(&claim.address)));

@@ -34,6 +34,9 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 const STAMP_RETRY: Duration = Duration::from_secs(3);
 /// How a refusal to promote ends.
 const REMEDY: &str = "or see what may be lost with shardline shard switchover --force --dry-run";
+/// The events after which a replica must catch up before it is trusted again.
+pub(crate) const CAUSES_OF_LAG: &str =
+    "a restart, a change of replicas or a pause of semisynchronous replication";
 const OUTSIDER: &str =
     "a semisynchronous replica outside the shard may have the only copy of a commit";
 
@@ -538,8 +541,8 @@ impl GroupState {
             if !known.is_trusted || (known.has_restarted && !self.history.is_nothing_missing(look))
             {
                 return Err(format!(
-                    "cannot promote a replica: {place} may have lost writes that it \
-                     acknowledged, because it was restarted or stopped and had not caught up; \
+                    "cannot promote a replica: {place} may lack acknowledged commits, because it \
+                     had not caught up since {CAUSES_OF_LAG}; \
                      bring the primary back online with its data, {REMEDY}"
                 ));
             }

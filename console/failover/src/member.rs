@@ -36,7 +36,8 @@ const WAIT_MIN_MS: u64 = 3_600_000;
 
 // These statements use MariaDB's terms; [`Dialect`] translates them.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
-     ('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', 'Rpl_semi_sync_slave_status')";
+     ('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', \
+     'Rpl_semi_sync_master_no_times', 'Rpl_semi_sync_slave_status')";
 const REPLICATION: &str = "SHOW SLAVE STATUS";
 
 /// A failed operation on a server.
@@ -403,6 +404,7 @@ fn status_of(
         disk_full: state.take::<u64, _>(8)? != 0,
         semi_sync: state.take::<u8, _>(2)? != 0,
         waits_for_replica: timeout >= WAIT_MIN_MS && point == "AFTER_SYNC" && alone != 0,
+        semi_sync_stops: counter("rpl_semi_sync_master_no_times").unwrap_or(0),
         acknowledging: counter("rpl_semi_sync_master_clients").unwrap_or(0) as u32,
         // A replication connection keeps its initial mode even if the variable has changed.
         acknowledges: state.take::<u8, _>(7)? != 0

@@ -79,6 +79,8 @@ pub struct ServerStatus {
     pub waits_for_replica: bool,
     /// Whether `rpl_semi_sync_master_enabled` is on.
     pub semi_sync: bool,
+    /// How often semisynchronous replication was turned off, or has timed out.
+    pub semi_sync_stops: u64,
     /// Number of connected semi-synchronous replicas.
     pub acknowledging: u32,
     /// Whether the server acknowledges events as a replica.

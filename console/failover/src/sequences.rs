@@ -1,11 +1,12 @@
 //! Keeps a failover from repeating the values of MariaDB sequences. Only the session that refills a
 //! sequence's cache waits for a replica; the others use the new values at once.
 
-use crate::{claim::Claim, member::MemberError};
+use crate::{Supervisor, claim::Claim, member::MemberError};
 use shardline_model::{
-    catalog::{Catalog, TableKind},
+    catalog::{Catalog, Shard, TableKind},
     id::ShardId,
     sql::quote_qualified,
+    supervision::NoteKind,
 };
 
 /// The most values that are skipped, unless the cache is larger.
@@ -28,8 +29,20 @@ fn values_to_skip(cache: i128, connections: i128, remaining: i128) -> i128 {
     (cache * connections).min(SKIPPED_MAX.max(cache)).min(remaining / REMAINING_DIVISOR)
 }
 
-/// Advances a sequence on the new primary, whose commits must not wait for a replica yet.
-pub(super) async fn skip_cached_values(server: &mut Claim, name: &str) -> Result<(), MemberError> {
+impl Supervisor {
+    /// Advances the named sequences on the new primary, whose commits must not wait for a replica yet.
+    pub(super) async fn advance_sequences(&self, shard: &Shard, new: &mut Claim, names: &[String]) {
+        for name in names {
+            if let Err(error) = skip_cached_values(new, name).await {
+                let text =
+                    format!("sequence {name} may repeat values; advance it with SETVAL: {error}");
+                self.note(shard, NoteKind::Refused, &text).await;
+            }
+        }
+    }
+}
+
+async fn skip_cached_values(server: &mut Claim, name: &str) -> Result<(), MemberError> {
     let sql = format!(
         "SELECT next_not_cached_value, IF(increment < 0, minimum_value, maximum_value), \
          IF(increment = 0, @@global.auto_increment_increment, increment), cache_size, cycle_count, \

@@ -12,6 +12,7 @@ use crate::{
     rebuild::{Cause, Rebuilds},
     record::{GroupRecord, PrimaryState},
     relay_log::has_damaged_files,
+    sequences,
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
@@ -314,6 +315,15 @@ impl ShardWatcher {
                     );
                     self.supervisor.note(shard, NoteKind::Refused, &text).await;
                     return Ok(());
+                }
+                // Another supervisor has named this replica in the catalog, and was then interrupted.
+                let handover = catalog.handovers.get(&shard.id);
+                if handover.is_some_and(|it| it.kind == HandoverKind::Failover)
+                    && status.read_only
+                    && !status.semi_sync
+                {
+                    let names = sequences::names(catalog, shard.id);
+                    self.supervisor.advance_sequences(shard, &mut claim, &names).await;
                 }
                 claim.lead().await?;
                 tracing::info!(shard = %shard.name, "the primary is accepting writes");

@@ -31,6 +31,8 @@ pub(super) struct HistoryTracker {
     surplus_since: Option<Instant>,
     /// Whether a server outside the shard could acknowledge commits when the primary last served.
     pub(super) has_outsider: bool,
+    /// The primary's [`ServerStatus::semi_sync_stops`] at its last probe.
+    semi_sync_stops: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -56,6 +58,7 @@ impl HistoryTracker {
         if self.record.primary != primary {
             self.replicas.clear();
             (self.surplus_since, self.has_outsider) = (None, false);
+            self.semi_sync_stops = None;
         }
         let has_shrunk = self.record.servers.len() > probe.replicas.len() + 1;
         self.record.set_topology(&primary, probe.replicas.iter().map(ServerProbe::place).collect());
@@ -73,6 +76,10 @@ impl HistoryTracker {
             self.verify_primary(now, probe, status);
         }
         self.detect_errant_transactions(probe);
+        if probe.primary.status().is_some_and(|status| self.has_stopped_waiting(status)) {
+            probe.replicas.iter().for_each(|it| self.distrust(&it.place()));
+            return;
+        }
         let Some(serving) = self.serving(probe) else { return };
         for replica in &probe.replicas {
             let Some(status) = replica.status() else { continue };
@@ -86,6 +93,14 @@ impl HistoryTracker {
             }
         }
         self.detect_outsider(now, probe, serving);
+    }
+
+    /// Whether commits may have returned without a replica since the last probe, as after an operator
+    /// has turned semisynchronous replication off. The replicas must then catch up with those.
+    fn has_stopped_waiting(&mut self, primary: &ServerStatus) -> bool {
+        let before = self.semi_sync_stops.replace(primary.semi_sync_stops);
+        before.is_some_and(|it| it < primary.semi_sync_stops)
+            || !(primary.read_only || (primary.semi_sync && primary.waits_for_replica))
     }
 
     /// A commit returns after one acknowledgement, so no member need have what an outsider has.

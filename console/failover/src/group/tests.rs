@@ -74,3 +74,35 @@ fn a_shard_whose_primaries_die_one_after_the_other_is_left_alone_for_a_while() {
     assert_eq!(commands.iter().filter(refuses).count(), 1, "{commands:?}");
     assert!(step(rules.flapping_window.as_secs() + 1, true).iter().any(begins));
 }
+
+#[test]
+fn replicas_must_catch_up_after_a_pause_of_semisynchronous_replication() {
+    let changed = |change: fn(&mut ServerStatus)| {
+        let mut probe = look(false);
+        let ProbeOutcome::Status(primary) = &mut probe.primary.answer else { panic!("no status") };
+        primary.history = GtidHistory::parse("0-1-8").expect("a history");
+        change(primary);
+        probe
+    };
+    let pauses: [fn(&mut ServerStatus); 3] =
+        [|it| it.semi_sync = false, |it| it.waits_for_replica = false, |it| it.semi_sync_stops = 1];
+    for pause in pauses {
+        let (mut group, now) = (GroupState::new(FailoverLimits::default()), Instant::now());
+        let mut is_promotable = |probe: ShardProbe| {
+            group.remember(now, &probe);
+            group.check_promotable(&probe).is_ok()
+        };
+        assert!(is_promotable(look(false)));
+        assert!(is_promotable(changed(|_| ())), "lag alone loses nothing");
+        assert!(!is_promotable(changed(pause)));
+        assert!(!is_promotable(changed(|_| ())));
+
+        let mut caught_up = changed(|_| ());
+        let history = caught_up.primary.status().expect("a status").history.clone();
+        let ProbeOutcome::Status(replica) = &mut caught_up.replicas[0].answer else {
+            panic!("no status")
+        };
+        replica.history = history;
+        assert!(is_promotable(caught_up));
+    }
+}
