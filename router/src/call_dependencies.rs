@@ -105,14 +105,16 @@ pub(crate) fn function_with_side_effects(
     database: Option<&str>,
 ) -> Option<Name> {
     let tables = named_views(pieces, catalog, database);
-    let called =
-        collect_transitive(FunctionDependencies { tables, ..calls(pieces, database) }, catalog);
-    called.uses.calls.into_iter().find(|name| {
+    first_with_side_effects(FunctionDependencies { tables, ..calls(pieces, database) }, catalog)
+}
+
+fn first_with_side_effects(used: FunctionDependencies, catalog: &Catalog) -> Option<Name> {
+    collect_transitive(used, catalog).uses.calls.into_iter().find(|name| {
         catalog.function(&name.0, &name.1).is_some_and(|it| it.writes || it.needs_proxy)
     })
 }
 
-/// Refuses the query of a CREATE TABLE if its views or subqueries call a function that writes. A server
+/// Refuses the query of a CREATE TABLE if its views or subqueries call a function with side effects. A server
 /// evaluates constant ones even in the run that only finds the column types.
 pub(crate) fn check_create_select(
     query: &[u8],
@@ -134,11 +136,12 @@ pub(crate) fn check_create_select(
         let text = Vec::from_iter((start..end).map(|at| pieces.text(at))).join(&b' ');
         used.extend(calls(&Pieces::of(&text, mode)?, database));
     }
-    if !collect_transitive(used, catalog).uses.writes {
-        return Ok(());
-    }
+    let Some((database, function)) = first_with_side_effects(used, catalog) else { return Ok(()) };
     Err(Refusal::not_supported(
-        "CREATE TABLE .. SELECT could run a stored function that writes twice, in a view or a subquery",
+        format!(
+            "function {database}.{function} writes or uses session state, and CREATE TABLE .. SELECT \
+             could run it twice in a view or a subquery"
+        ),
         "use CREATE TABLE, and then INSERT .. SELECT",
     ))
 }

@@ -102,6 +102,8 @@ pub struct StatementTraits {
     pub locks: bool,
     /// `locks` is set only because it uses a sequence. It reads its tables from a snapshot.
     pub locks_only_sequences: bool,
+    /// It advances or sets a sequence.
+    pub changes_sequence: bool,
     /// It locks every row that it reads, so it opens no snapshot: later reads in the transaction
     /// see the data as of their own start.
     pub opens_no_snapshot: bool,

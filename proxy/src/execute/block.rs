@@ -110,7 +110,7 @@ impl Executor {
         block: &Block,
         failed: bool,
     ) -> Result<(), Failure> {
-        let access = Access { writes: block.writes, opens_snapshot: true };
+        let access = Access { writes: block.writes, ..Access::READ };
         // An ERR packet has no status flags.
         if failed
             && !connection.is_broken()

@@ -485,7 +485,7 @@ impl Executor {
             if source.warnings > 0 && succeeded {
                 self.fetch_warnings(&mut source.connection, source.warnings).await;
             }
-            let access = Access { writes: false, opens_snapshot: !sources.opens_no_snapshot };
+            let access = Access { opens_snapshot: !sources.opens_no_snapshot, ..Access::READ };
             outcome = outcome.and(self.leave(source.connection, access, source.failed).await);
         }
         outcome

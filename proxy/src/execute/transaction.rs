@@ -85,17 +85,24 @@ pub(crate) struct Access {
     pub writes: bool,
     /// The statement may open the snapshot that later reads in its transaction use.
     pub opens_snapshot: bool,
+    /// The statement advances or sets a sequence, which commits even though no row changes.
+    pub changes_sequence: bool,
 }
 
 impl Access {
     /// A statement that changes no rows.
-    pub(crate) const READ: Access = Access { writes: false, opens_snapshot: true };
+    pub(crate) const READ: Access =
+        Access { writes: false, opens_snapshot: true, changes_sequence: false };
     /// A statement that changes rows, and may read others.
-    pub(crate) const WRITE: Access = Access { writes: true, opens_snapshot: true };
+    pub(crate) const WRITE: Access = Access { writes: true, ..Access::READ };
 
     /// Derives the access from a statement's traits.
     pub(crate) fn of(traits: StatementTraits) -> Self {
-        Access { writes: traits.writes, opens_snapshot: !traits.opens_no_snapshot }
+        Access {
+            writes: traits.writes,
+            opens_snapshot: !traits.opens_no_snapshot,
+            changes_sequence: traits.changes_sequence,
+        }
     }
 }
 

@@ -408,7 +408,7 @@ impl Executor {
                 Ok(ok) => {
                     let wrote = may_have_written(sql, &ok);
                     let opens_snapshot = !plan.opens_no_snapshot;
-                    let access = Access { writes: wrote, opens_snapshot };
+                    let access = Access { writes: wrote, opens_snapshot, ..Access::READ };
                     self.count_rows(ok.affected_rows);
                     done.push(ok);
                     self.leave(connection, access, false).await

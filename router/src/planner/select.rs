@@ -72,6 +72,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
         // Sequences cannot be used on replicas.
         locks: locks || uses_sequences,
         locks_only_sequences: uses_sequences && reads_tables && !locks,
+        changes_sequence: uses_sequences,
         opens_no_snapshot: locks
             && facts.instances.len() == 1
             && functions::locks_all_it_reads(pieces, 1),

@@ -70,9 +70,12 @@ mod slow {
             &format!("CREATE TRIGGER b AFTER DELETE ON t FOR EACH ROW {one_statement} FROM p"),
             "CREATE FUNCTION f() RETURNS INT DETERMINISTIC BEGIN DELETE FROM p; RETURN 1; END",
             "CREATE VIEW v AS SELECT f() AS x",
+            "CREATE PROCEDURE clear() DELETE FROM p",
+            "CREATE FUNCTION g() RETURNS INT DETERMINISTIC BEGIN CALL clear; RETURN 1; END",
         ];
         sql::run(&mut client, &setup).await?;
         for query in [
+            "CREATE TABLE n SELECT (SELECT g()) AS x",
             "EXPLAIN SELECT * FROM t WHERE id = f()",
             "EXPLAIN SELECT * FROM v",
             "CREATE TABLE n SELECT * FROM v",
@@ -86,6 +89,18 @@ mod slow {
         ensure!(sql::value(&mut cluster.connect_shard("s2").await?, count).await? == "0");
         sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
         ensure!(sql::value(&mut client, count).await? == "2");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_period_of_an_event_is_evaluated_once() -> Result<()> {
+        let (_cluster, mut client) = unusual_tables::start().await?;
+        let setup = [
+            "CREATE FUNCTION f() RETURNS INT BEGIN INSERT INTO anchor VALUES (); RETURN 1; END",
+            "CREATE EVENT e ON SCHEDULE EVERY f() DAY DISABLE DO DO 1",
+        ];
+        sql::run(&mut client, &setup).await?;
+        ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM anchor").await? == "1");
         Ok(())
     }
 
@@ -114,11 +129,50 @@ mod slow {
         })
         .await?;
         sql::run(&mut other, &[kill]).await?;
-        tokio::time::timeout(HANG, set).await??.map(drop)
+        ensure!(tokio::time::timeout(HANG, set).await??? == 1180);
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_failover_repeats_no_cached_sequence_value() -> Result<()> {
+        check_sequences(async |group| {
+            group.server(0, 0).kill().await?;
+            group.wait_journal(0, "promoted").await.map(drop)
+        })
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_failover_repeats_no_cached_sequence_value() -> Result<()> {
+        check_sequences(async |group| {
+            let mut locks = Vec::new();
+            for replica in [1, 2] {
+                let mut lock = group.server(0, replica).connect().await?;
+                sql::run(&mut lock, &["LOCK TABLES d.up WRITE, d.down WRITE"]).await?;
+                locks.push(lock);
+            }
+            let replicas = [1, 2].map(|it| group.server(0, it).options());
+            group.server(0, 0).kill().await?;
+            wait::until("the promotion is interrupted", HANG, || async {
+                for options in &replicas {
+                    let mut replica = Conn::new(options.clone()).await?;
+                    let waiting = "SELECT id FROM information_schema.processlist WHERE info LIKE 'SELECT next_not_cached_value, IF%'";
+                    if let Ok(id) = sql::value(&mut replica, waiting).await {
+                        return sql::run(&mut replica, &[format!("KILL {id}")]).await;
+                    }
+                }
+                anyhow::bail!("no sequence is being advanced")
+            })
+            .await?;
+            drop(locks);
+            group.wait_journal(0, "ending the failover").await.map(drop)
+        })
+        .await
+    }
+
+    async fn check_sequences(
+        fail_over: impl AsyncFnOnce(&mut shardline_tests::groups::ReplicatedCluster) -> Result<()>,
+    ) -> Result<()> {
         // MySQL has no sequences.
         if is_mysql() {
             return Ok(());
@@ -143,8 +197,7 @@ mod slow {
         };
         let before = next(&mut client).await?;
 
-        group.server(0, 0).kill().await?;
-        group.wait_journal(0, "promoted").await?;
+        fail_over(&mut group).await?;
         group.wait_redundant().await?;
         group.run("shard switchover s1").await?;
         let after = wait::until("the shard serves", HANG, || async {

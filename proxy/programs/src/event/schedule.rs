@@ -12,8 +12,10 @@ pub(super) fn values_sql(wanted: &ScheduleSql) -> String {
     let every = wanted.every.as_ref().map_or("NULL, NULL".to_owned(), |(value, unit)| {
         let counted = if Interval::is_in_months(unit) { "MONTH" } else { "SECOND" };
         let origin = "TIMESTAMP '2000-01-01 00:00:00'";
+        // The derived table evaluates the quantity once.
         format!(
-            "({value}), TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL ({value}) {unit})"
+            "_shardline_n, TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL _shardline_n {unit}) \
+             FROM (SELECT ({value}) AS _shardline_n) AS quantity"
         )
     });
     let starts = time(wanted.starts.as_deref().unwrap_or("NOW()"));

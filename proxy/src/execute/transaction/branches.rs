@@ -342,6 +342,7 @@ impl Executor {
             BackendFailure::Lost(reason) => reason,
         };
         let name = self.shard_name(shard);
+        let commits = access.writes || access.changes_sequence;
         match self.transaction.lost(shard) {
             Some(finish) => {
                 // If this rollback fails, the connection is closed, which rolls back too.
@@ -354,10 +355,10 @@ impl Executor {
                 let _ = self.finish(finish).await;
                 SqlError::transaction_lost(&name, &reason).into()
             }
-            None if access.writes && self.registration.kill.state().is_some() => {
+            None if commits && self.registration.kill.state().is_some() => {
                 SqlError::commit_unknown(&name, "the statement was cancelled").into()
             }
-            None => SqlError::shard_lost(&name, &reason, access.writes).into(),
+            None => SqlError::shard_lost(&name, &reason, commits).into(),
         }
     }
 
