@@ -2,3 +2,16 @@
 
 /// Engines whose rows belong to other tables or servers, in upper case.
 pub(crate) const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
+
+/// MariaDB does not show the definition of a MERGE table that it cannot open.
+const ER_WRONG_MRG_TABLE: u16 = 1168;
+
+/// What to append to a storage engine's error; empty for most.
+pub(crate) fn advice(code: u16) -> &'static str {
+    match code {
+        ER_WRONG_MRG_TABLE => {
+            "; restore the members of this MERGE table, or drop it: it has no rows of its own"
+        }
+        _ => "",
+    }
+}

@@ -44,6 +44,8 @@ async fn only_who_has_the_key_restores() -> Result<()> {
     let restore = ["restore", "start", id, "--overwrite", "--yes", "--timeout-s", LIMIT_S];
     let refused = ends_with(&cluster, 5, &restore).await?;
     ensure!(refused.contains("--identity"), "{refused}");
+    let refused = ends_with(&cluster, 1, &[&restore[..], &["--identity", &other]].concat()).await?;
+    ensure!(refused.contains("for another key"), "{refused}");
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &["DELETE FROM bank.account WHERE customer_id < 1000"]).await?;
     ends_with(&cluster, 0, &[&restore[..], &["--identity", &key]].concat()).await?;

@@ -162,8 +162,11 @@ mod slow {
         ];
         sql::run(&mut cluster.connect_shard("s1").await?, &stale).await?;
         diverge(&cluster).await?;
-        let reason =
-            if shardline_tests::server::is_mysql() { "not InnoDB" } else { "table d.merged" };
+        let reason = if shardline_tests::server::is_mysql() {
+            "not InnoDB"
+        } else {
+            "it has no rows of its own"
+        };
         wait_for_journal(&cluster, reason).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) FROM d.last").await
     }

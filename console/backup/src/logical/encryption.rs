@@ -106,6 +106,11 @@ impl Identities {
         self.0.is_empty()
     }
 
+    /// Whether one of the keys belongs to one of these public keys.
+    pub fn match_any(&self, recipients: &[String]) -> bool {
+        self.0.iter().any(|key| recipients.contains(&key.to_public().to_string()))
+    }
+
     /// Wraps `from` in a reader that decrypts with any matching key.
     pub fn open<R: Read>(&self, from: R) -> io::Result<StreamReader<R>> {
         let keys = self.0.iter().map(|key| key as &dyn Identity);

@@ -191,7 +191,13 @@ impl Session {
         sql: &[u8],
         mut each: impl FnMut(&Row) -> Result<(), OperationError>,
     ) -> Result<(), OperationError> {
-        let wrong = |error: Error| failed(sql, &chain(&error));
+        let wrong = |error: Error| {
+            let advice = match &error {
+                Error::Server(error) => crate::engines::advice(error.code),
+                _ => "",
+            };
+            failed(sql, &(chain(&error) + advice))
+        };
         let asked = tokio::time::timeout(ANSWER_MAX, self.connection.query_iter(sql)).await;
         let mut rows = asked.unwrap_or_else(|_| Err(silent())).map_err(wrong)?;
         loop {

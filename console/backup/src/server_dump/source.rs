@@ -1,7 +1,7 @@
 //! A session on the server that is dumped. Results are not converted to a character set.
 
 use super::DumpPosition;
-use crate::logical::session::Session;
+use crate::{engines, logical::session::Session};
 use shardline_admin::{error::OperationError, server::place};
 use shardline_binlog::{Family, Position};
 use shardline_codec::{
@@ -93,7 +93,13 @@ impl Source {
         name: &str,
     ) -> Result<TableSchema, OperationError> {
         let read = read_table(&mut self.connection, database, name).await;
-        read.map_err(|error| self.failed(format!("table {database}.{name}: {error}")))
+        read.map_err(|error| {
+            let advice = match &error {
+                ReadError::Query(Error::Refused(error)) => engines::advice(error.code),
+                _ => "",
+            };
+            self.failed(format!("table {database}.{name}: {error}{advice}"))
+        })
     }
 
     pub(super) async fn table_if_exists(

@@ -403,8 +403,16 @@ async fn refuse_damaged(
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<(), OperationError> {
+    let recipients = &kept.manifest.recipients;
     match check(kept, workers, progress).await?.first() {
         None => Ok(()),
+        Some(_) if !recipients.is_empty() && !kept.identities.match_any(recipients) => {
+            let message = format!(
+                "the backup is encrypted for another key; nothing was changed; use the private key of {}",
+                recipients.join(" or ")
+            );
+            Err(OperationError::precondition("damaged", message))
+        }
         Some(finding) => {
             let message = format!("the backup is damaged; nothing was changed: {finding}");
             Err(OperationError::precondition("damaged", message).hint("use an older backup"))
