@@ -8,8 +8,10 @@ pub mod view;
 pub mod cluster;
 
 pub mod accounts;
+mod binlog_expiry;
 pub mod bundle;
 pub mod cdc;
+mod function_records;
 pub mod policies;
 pub mod recycle_bin;
 mod retention;
@@ -54,6 +56,8 @@ use topology::Topology;
 
 /// Time between two checks of the schedules.
 const SCHEDULE_PAUSE: Duration = Duration::from_secs(15);
+/// Interval at which a task checks whether this process has become the supervisor.
+const LEADER_POLL: Duration = Duration::from_secs(1);
 
 /// All operations on one cluster. Each part holds only the parts and services that it uses.
 pub struct Operations {
@@ -204,6 +208,7 @@ impl Operations {
             stop.or(self.watch_counters()),
             stop.or(self.advance_retention_clock()),
             stop.or(self.keep_undo_data()),
+            stop.or(self.complete_function_records()),
             stop.or(self.save_moved_rows())
         );
     }

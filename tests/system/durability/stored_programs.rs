@@ -1,7 +1,10 @@
 //! A change of a trigger or a routine reaches all shards or none.
 
 use crate::operations::ends_with;
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use shardline_base::Shutdown;
+use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::catalog::Catalog;
 use shardline_tests::{
     Cluster, ClusterConfig, UpCluster, server::is_mysql, sql, timing::HANG, wait,
 };
@@ -227,4 +230,37 @@ mod slow {
         ensure!(cluster.catalog().await?.function("d", "f").is_some_and(|it| it.definer.is_some()));
         Ok(())
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn function_records_of_earlier_releases_are_completed() -> Result<()> {
+    let mut cluster = start().await?;
+    let functions = [
+        "CREATE FUNCTION d.zone() RETURNS INT NO SQL BEGIN SET time_zone = '+01:00'; RETURN 1; END",
+        "CREATE FUNCTION d.checks() RETURNS INT NO SQL BEGIN SET foreign_key_checks = 1; RETURN 1; END",
+    ];
+    sql::run(&mut cluster.connect(0).await?, &functions).await?;
+    let records = |catalog: &Catalog| ["f", "zone", "checks"].map(|it| catalog.function("d", it));
+    let expected = records(&*cluster.catalog().await?);
+
+    cluster.proxies[0].process.kill().await?;
+    let endpoints = cluster.meta_addresses();
+    let meta =
+        MetaClient::connect(ClientConfig::new(endpoints.split(',')), &Shutdown::new()).await?;
+    for name in ["zone", "checks"] {
+        let catalog = meta.catalog();
+        let mut record = catalog.function("d", name).context("no record")?;
+        record.needs_proxy = false;
+        record.variables.clear();
+        meta.propose(catalog.with_function("d", name, Some(record)).context("no change")?).await?;
+    }
+    ensure!(records(&meta.catalog()) != expected);
+
+    cluster.proxies[0].restart().await?;
+    wait::until("the records are complete", HANG, || async {
+        let found = records(&meta.catalog());
+        ensure!(found == expected, "{found:?}");
+        Ok(())
+    })
+    .await
 }

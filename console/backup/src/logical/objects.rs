@@ -89,7 +89,10 @@ pub async fn stray_triggers(
 }
 
 /// Reads the objects whose kind, database and name `is_wanted` accepts, as the server prints them.
-pub(crate) async fn read_verbatim(
+///
+/// # Errors
+/// See [`read`].
+pub async fn read_verbatim(
     server: &mut Session,
     databases: &[String],
     is_wanted: impl Fn(&str, &str, &str) -> bool,

@@ -9,6 +9,16 @@ use shardline_router::{
     definer::Clauses, function_dependencies, lexer::SqlMode, trigger::unwrap_body,
 };
 
+fn sql_mode_of(program: &DefinitionEntry) -> SqlMode {
+    let mode = program.settings.as_ref().map_or("", |it| &it.sql_mode);
+    SqlMode::parse(mode).unwrap_or(SqlMode { ansi_quotes: true, ..SqlMode::default() })
+}
+
+/// Analyzes a function that was read from a server.
+pub(crate) fn dependencies_of(function: &DefinitionEntry) -> FunctionDependencies {
+    function_dependencies(&function.create, sql_mode_of(function), &function.database)
+}
+
 impl ControlPlane {
     /// Returns a message for each program that does not work as it did on its server.
     pub(crate) async fn register_programs(
@@ -80,12 +90,8 @@ impl ControlPlane {
         &self,
         function: &DefinitionEntry,
     ) -> Result<Option<String>, OperationError> {
-        let (DefinitionEntry { database, name, create, settings, .. }, catalog) =
-            (function, self.catalog());
-        let mode = settings.as_ref().map_or("", |it| &it.sql_mode);
-        let mode =
-            SqlMode::parse(mode).unwrap_or(SqlMode { ansi_quotes: true, ..SqlMode::default() });
-        let declared = Clauses::of(create.as_bytes(), mode)
+        let (DefinitionEntry { database, name, create, .. }, catalog) = (function, self.catalog());
+        let declared = Clauses::of(create.as_bytes(), sql_mode_of(function))
             .in_catalog(&catalog)
             .or_default(&self.account.user);
         let problem = declared.runs_as().filter(|it| !catalog.users.contains_key(*it)).map(|it| {
@@ -96,8 +102,7 @@ impl ControlPlane {
             )
         });
         let definer = problem.is_none().then_some(declared);
-        let uses =
-            FunctionDependencies { definer, ..function_dependencies(create, mode, database) };
+        let uses = FunctionDependencies { definer, ..dependencies_of(function) };
         if let Some(change) = catalog.with_function(database, name, Some(uses)) {
             self.propose(change).await?;
         }

@@ -126,5 +126,7 @@ mod tests {
         layout::check("data-marks", 1, &marks);
         let clock = Walker::json(&[]).layout::<shardline_model::retention_clock::RetentionClock>();
         layout::check("retention-clock", 1, &clock);
+        let expiry = Walker::json(&[]).layout::<crate::binlog_expiry::SuspendedExpiry>();
+        layout::check("suspended-binlog-expiry", 1, &expiry);
     }
 }
