@@ -6,6 +6,7 @@ use crate::{
     Supervisor, SupervisorError,
     candidates::{Candidate, choose},
     claim::{Claim, Premise},
+    differing::{self, differs},
     record::Promotion,
     sequences,
     watch::ShardWatcher,
@@ -65,7 +66,8 @@ impl ShardWatcher {
         if look.distant != Supervisor::is_distant(&supervisor.catalog(), shard) {
             return Err(refused("the set of acknowledging replicas changed concurrently"));
         }
-        let counted = self.group.counted(look);
+        let (mut counted, catalog) = (self.group.counted(look), supervisor.catalog());
+        counted.sort_by_key(|it| differs(&catalog, shard, &place(it)));
         let premise = Premise::new(shard, Some(since));
         let applied = join_all(counted.iter().map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
@@ -77,6 +79,9 @@ impl ShardWatcher {
         let (candidates, claims): (Vec<_>, Vec<_>) =
             applied.into_iter().collect::<Result<_, _>>()?;
         let chosen = choose(&Vec::from_iter(&candidates)).map_err(SupervisorError::Refused)?;
+        if differs(&catalog, shard, &chosen.name) {
+            return Err(SupervisorError::Refused(differing::refusal(&chosen.name)));
+        }
         let promotion = chosen.promotion(self.group.record(), &candidates);
         let sequences = sequences::names(&supervisor.catalog(), shard.id);
         supervisor.install_primary(shard, since, &promotion, claims, &sequences).await?;
@@ -125,7 +130,14 @@ impl Supervisor {
         for error in followed.into_iter().filter_map(Result::err) {
             tracing::warn!(shard = %shard.name, %error, "cannot repoint replica to the new primary yet");
         }
-        self.propose(Change::EndHandover { shard: shard.id, since }).await.map(drop)
+        let ended = self.propose(Change::EndHandover { shard: shard.id, since }).await;
+        // The leading supervisor ends a slow switchover itself, once its new primary serves.
+        if ended.is_err()
+            && Premise::led_by(shard, &primary, None).confirm(&self.meta).await.is_ok()
+        {
+            return Ok(());
+        }
+        ended.map(drop)
     }
 }
 

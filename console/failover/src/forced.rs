@@ -5,6 +5,7 @@ use crate::{
     Supervisor, SupervisorError, SwitchoverResult,
     candidates::{Candidate, choose_by_force, possible_losses},
     claim::{Claim, Premise},
+    differing::differs,
     failover::{CATALOG_TIMEOUT, FOLLOWED_MAX, fence},
     probe::{ServerProbe, ShardProbe},
     record::GroupRecord,
@@ -56,7 +57,9 @@ impl Supervisor {
             return Ok(None);
         }
         let mut watcher = ShardWatcher::new(self.clone(), shard.id);
-        let probe = watcher.probe_patiently(shard).await;
+        let mut probe = watcher.probe_patiently(shard).await;
+        // Of equal histories, the first is chosen.
+        probe.replicas.sort_by_key(|it| differs(&self.catalog(), shard, &it.place()));
         watcher.group.remember(Instant::now(), &probe);
         let record = watcher.group.record().clone();
         if probe.primary.working().is_some_and(|primary| record.may_serve(primary)) {

@@ -36,7 +36,7 @@ const STAMP_RETRY: Duration = Duration::from_secs(3);
 const REMEDY: &str = "or see what may be lost with shardline shard switchover --force --dry-run";
 /// The events after which a replica must catch up before it is trusted again.
 pub(crate) const CAUSES_OF_LAG: &str =
-    "a restart, a change of replicas or a pause of semisynchronous replication";
+    "a restart, a change of replication or a pause of semisynchronous replication";
 const OUTSIDER: &str =
     "a semisynchronous replica outside the shard may have the only copy of a commit";
 

@@ -78,6 +78,14 @@ impl GtidHistory {
         missing.map(|((domain, server), last)| (*domain, *server, *last)).collect()
     }
 
+    /// Whether a MariaDB GTID in `next` skips a sequence number of one of these domains.
+    pub(crate) fn has_gap_before(&self, next: &GtidHistory) -> bool {
+        next.last.iter().any(|((domain, _), number)| {
+            let own = self.last.iter().filter(|((it, _), _)| it == domain).map(|(_, last)| *last);
+            own.max().is_some_and(|last| *number > last.saturating_add(1))
+        })
+    }
+
     /// Whether `self` contains all of `other`.
     pub fn contains(&self, other: &GtidHistory) -> bool {
         other.last.iter().all(|(origin, number)| self.last.get(origin) >= Some(number))

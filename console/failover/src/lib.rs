@@ -15,8 +15,10 @@ pub mod record;
 mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
+pub mod differing;
 pub mod group;
 mod sequences;
+mod skipped;
 
 #[cfg(test)]
 mod simulation;

@@ -32,13 +32,17 @@ struct OpenTransaction {
     is_standalone: bool,
 }
 
+/// The GTID in the description of a GTID event.
+pub(super) fn gtid_of(info: &str) -> Option<GtidHistory> {
+    GtidHistory::parse(info.split(' ').skip_while(|word| *word != "GTID").nth(1)?)
+}
+
 impl LogTail {
     /// Processes a row of `SHOW ... EVENTS`.
     fn push(&mut self, event: &[String], known: &GtidHistory) {
         let [file, offset, kind, _, _, info] = event else { return };
         if kind == "Gtid" {
-            let gtid = info.split(' ').skip_while(|word| *word != "GTID").nth(1);
-            let gtid = gtid.and_then(GtidHistory::parse).filter(|gtid| !known.contains(gtid));
+            let gtid = gtid_of(info).filter(|gtid| !known.contains(gtid));
             let is_standalone = info.starts_with("GTID");
             self.open = gtid.map(|gtid| OpenTransaction { gtid, is_standalone });
             if self.open.is_some() && self.start.is_none() {

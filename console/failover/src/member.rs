@@ -5,6 +5,7 @@ use crate::{
     SupervisorError,
     gtid::{GtidHistory, GtidOrigin},
     probe::{ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus},
+    skipped::{ApplierTrace, SkipWatch},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{
@@ -37,7 +38,8 @@ const WAIT_MIN_MS: u64 = 3_600_000;
 // These statements use MariaDB's terms; [`Dialect`] translates them.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
      ('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', \
-     'Rpl_semi_sync_master_no_times', 'Rpl_semi_sync_slave_status')";
+     'Rpl_semi_sync_master_no_times', 'Rpl_semi_sync_slave_status', 'Com_start_slave', \
+     'Com_change_master', 'Com_reset', 'Binlog_snapshot_file', 'Binlog_snapshot_position')";
 const REPLICATION: &str = "SHOW SLAVE STATUS";
 
 /// A failed operation on a server.
@@ -58,6 +60,7 @@ pub struct Member {
     instance: ServerInstance,
     /// The server's `binlog_do_db` and `binlog_ignore_db`, once this connection has read them.
     binlog_filter: Option<[String; 2]>,
+    pub(super) skips: SkipWatch,
     /// Whether reconnecting is disabled.
     is_pinned: bool,
     /// The dialect of the connected server.
@@ -73,6 +76,7 @@ impl Member {
             connection: None,
             instance: ServerInstance::default(),
             binlog_filter: None,
+            skips: SkipWatch::default(),
             is_pinned: false,
             dialect: Dialect::default(),
         }
@@ -392,12 +396,21 @@ fn status_of(
         counters.into_iter().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
     let named = |name: &str| counters.get(&dialect.translate(name));
     let counter = |name: &str| named(name).and_then(|text| text.parse::<u64>().ok());
+    let trace = || {
+        let file = named("binlog_snapshot_file").filter(|_| dialect == Dialect::Mariadb)?.clone();
+        Some(ApplierTrace {
+            starts: counter("com_start_slave")?,
+            changes: counter("com_change_master")? + counter("com_reset")?,
+            end: shardline_binlog::Position { file, offset: counter("binlog_snapshot_position")? },
+        })
+    };
     let timeout: u64 = state.take(3)?;
     let point: String = state.take(4)?;
     let alone: u8 = state.take(5)?;
     Some(ServerStatus {
         writer: GtidOrigin::parse(&state.take::<String, _>(0)?)?,
         instance,
+        trace: trace(),
         durable_relay_log: state.take::<u8, _>(9)? != 0,
         has_waiting_commit: counter("rpl_semi_sync_master_wait_sessions").unwrap_or(0) > 0,
         read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),

@@ -89,6 +89,8 @@ pub struct ServerStatus {
     pub history: GtidHistory,
     /// Replication status; `None` if replication is not configured.
     pub replication: Option<Replication>,
+    /// `None` on MySQL, which skips a transaction only by logging its GTID.
+    pub trace: Option<crate::skipped::ApplierTrace>,
 }
 
 /// Replication status of a replica.

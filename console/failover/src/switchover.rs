@@ -5,6 +5,7 @@
 use crate::{
     Supervisor, SupervisorError,
     claim::{Claim, Premise},
+    differing::{self, differs},
     gtid::GtidHistory,
     member::Member,
     record::{GroupRecord, Promotion},
@@ -183,6 +184,9 @@ impl Supervisor {
         for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
+                Ok(_) if wanted.is_none() && differs(&self.catalog(), shard, &place(replica)) => {
+                    reasons.push(differing::refusal(&place(replica)));
+                }
                 Ok(status) if status.is_filtered() => {
                     reasons.push(format!(
                         "{} has a replication filter or lacks log_slave_updates",

@@ -53,10 +53,12 @@ pub(super) struct ShardWatcher {
 }
 
 /// A replica's binlog filter counts as a replication filter: its log would serve no other server.
+/// So does a skipped transaction, for one probe, after which the replica is rebuilt.
 async fn probe_replica(member: &mut Member, catalog: &Catalog) -> ServerProbe {
     let mut probe = member.look().await;
     if let ProbeOutcome::Status(status) = &mut probe.answer
-        && member.unlogged_database(status, catalog).await.is_some()
+        && (member.has_skipped(status).await
+            || member.unlogged_database(status, catalog).await.is_some())
         && let Some(replication) = &mut status.replication
     {
         replication.is_filtered = true;

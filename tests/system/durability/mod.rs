@@ -22,6 +22,7 @@ mod first_rows;
 pub(crate) mod generated_columns;
 mod hidden_tables;
 mod in_doubt;
+mod incomplete_replicas;
 mod incomplete_transaction;
 mod indirect_writes;
 mod large_binlog;

@@ -40,6 +40,8 @@ struct ReplicaProgress {
     /// The primary's history after the replica last lost anything. With that, it is trusted again.
     target: Option<GtidHistory>,
     had_unread_relay_log: bool,
+    /// What it had received when its relay log was last known.
+    received: GtidHistory,
 }
 
 impl HistoryTracker {
@@ -160,7 +162,13 @@ impl HistoryTracker {
         let has_restarted = server.instance.started_unix_s != status.instance.started_unix_s;
         let has_lost_data = server.shortfall(status).is_some() || status.is_filtered();
         let is_receiving = status.replication.as_ref().is_some_and(|one| one.receiving);
+        // An operator's CHANGE MASTER between two probes shows only in this way.
+        let has_less = !status.has_unread_relay_log() && {
+            let before = std::mem::replace(&mut progress.received, status.received());
+            !progress.received.contains(&before)
+        };
         let has_lost_relay_log = !status.has_source(primary)
+            || has_less
             || (has_restarted && !status.durable_relay_log)
             || (is_receiving && (has_restarted || progress.had_unread_relay_log));
         if has_lost_data || has_lost_relay_log {

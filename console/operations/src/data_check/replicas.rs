@@ -81,10 +81,29 @@ pub(super) async fn check(control: &ControlPlane) -> Vec<ObjectReport> {
             if let Err(error) = check_replica(control, shard, replica, &mut report).await {
                 report.set_error(&error.message);
             }
+            if let Err(error) = record(control, shard, place(address), &report).await {
+                report.set_error(&error.message);
+            }
             reports.push(report);
         }
     }
     reports
+}
+
+/// Tells the supervisor whether it may promote the replica. An incomplete check clears nothing.
+async fn record(
+    control: &ControlPlane,
+    shard: &Shard,
+    name: String,
+    report: &ObjectReport,
+) -> Result<(), OperationError> {
+    let differs = report.inconsistent > 0;
+    match shardline_failover::differing::record(&control.catalog(), shard, name, differs) {
+        Some(change) if differs || report.error.is_none() => {
+            control.propose(change).await.map(drop)
+        }
+        _ => Ok(()),
+    }
 }
 
 async fn check_replica(

@@ -1,0 +1,87 @@
+//! Replicas that lack commits after an operator's intervention, although their GTIDs do not show it.
+
+mod slow {
+    use crate::durability::lost_primary::{expect_rows, start, write};
+    use anyhow::{Result, ensure};
+    use shardline_tests::{server::is_mysql, sql, timing::HANG, wait};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_skips_a_transaction_is_rebuilt() -> Result<()> {
+        let mut group = start(&[]).await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+        group.checksums(0, "d.t").await?;
+        let (mut primary, mut replica) =
+            (group.server(0, 0).connect().await?, group.server(0, 1).connect().await?);
+
+        group.cluster.proxies[0].process.freeze()?;
+        sql::run(
+            &mut replica,
+            &["STOP SLAVE", "SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"],
+        )
+        .await?;
+        sql::run(&mut primary, &["INSERT INTO d.t VALUES ('b')", "INSERT INTO d.t VALUES ('c')"])
+            .await?;
+        wait::until("the replica has skipped", HANG, || async {
+            let skipped = "SELECT MAX(name) m FROM d.t HAVING m = 'c' AND COUNT(*) = 2";
+            sql::value(&mut sql::connect(replica.opts().clone()).await?, skipped).await
+        })
+        .await?;
+        group.cluster.proxies[0].process.thaw()?;
+
+        group.wait_journal(0, "was rebuilt").await?;
+        expect_rows(&mut group, "a,b,c").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicas_whose_relay_logs_were_discarded_are_not_promoted() -> Result<()> {
+        let mut group = start(&[]).await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+        let set_delay = |seconds: u32| match is_mysql() {
+            true => format!(
+                "STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_DELAY = {seconds}; START REPLICA"
+            ),
+            false => format!("STOP SLAVE; CHANGE MASTER TO MASTER_DELAY = {seconds}; START SLAVE"),
+        };
+        let mut replicas =
+            [group.server(0, 1).connect().await?, group.server(0, 2).connect().await?];
+        group.cluster.proxies[0].process.freeze()?;
+        for replica in &mut replicas {
+            sql::run(replica, &[set_delay(3_600)]).await?;
+        }
+        group.cluster.proxies[0].process.thaw()?;
+        write(&group, "b").await?;
+        let (_, before) = group.journal_after(0).await?;
+        group.server(0, 0).kill().await?;
+        group.wait_journal(before, "is delayed").await?;
+
+        for replica in &mut replicas {
+            sql::run(replica, &[set_delay(0)]).await?;
+        }
+        group.wait_journal(before, "may lack acknowledged commits").await?;
+        expect_rows(&mut group, "a,b").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_differs_is_passed_over() -> Result<()> {
+        let mut group = start(&[]).await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+        group.checksums(0, "d.t").await?;
+        let damage = [
+            "/*!80000 SET GLOBAL super_read_only = 0 */ /*M! DO 0 */",
+            "SET sql_log_bin = 0",
+            "DELETE FROM d.t",
+        ];
+        sql::run(&mut group.server(0, 1).connect().await?, &damage).await?;
+        ensure!(group.run("inspect data check").await.is_err());
+
+        let preview = group.run("shard switchover s1 --dry-run").await?;
+        ensure!(!preview.contains(&group.server(0, 1).port().to_string()), "{preview}");
+        group.server(0, 0).kill().await?;
+        group.wait_journal(0, "promoted").await?;
+        ensure!(group.primary(0).await? == 2);
+        Ok(())
+    }
+}
