@@ -122,8 +122,8 @@ async fn disk_faults_and_cancelled_commits_lose_nothing() -> Result<()> {
     for teller in tellers {
         operations.extend(teller.await??);
     }
-    let (reads, kills) = (reader.await??, canceller.await?);
-    ensure!(reads > 0 && kills > 0, "{reads} reads and {kills} kills");
+    // The audit tells whether a wrong read was of lost data, so it comes first.
+    let (reads, kills) = (reader.await?.inspect_err(|error| println!("{error}")), canceller.await?);
     for shard in 0..SHARDS {
         let primary = groups.primary(shard).await?;
         let primary = groups.server(shard, primary).options();
@@ -138,6 +138,8 @@ async fn disk_faults_and_cancelled_commits_lose_nothing() -> Result<()> {
     }
     println!("errors: {:#?}", reasons(&operations));
     let outcomes = audit::audit(&groups.cluster, &bank, &operations).await?;
+    let reads = reads.context("the audit has passed, but a read was wrong")?;
+    ensure!(reads > 0 && kills > 0, "{reads} reads and {kills} kills");
     println!(
         "{count} faults, {forced} forced switchovers, {kills} kills, {reads} reads, {outcomes:?}"
     );

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use shardline_base::Shutdown;
 use shardline_tests::sql;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Timeout for connecting and for a response.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -49,7 +49,7 @@ pub(crate) async fn read(proxies: Vec<Opts>, mut random: Random, stop: Shutdown)
         let [one, other] = row else { anyhow::bail!("{statement}: {rows:?}") };
         let count = (TRIOS * SHARDS).to_string();
         let fine = if is_money { *one == total && *other == count } else { one == other };
-        ensure!(fine, "{statement} at the level {level}: {rows:?}");
+        ensure!(fine, "{statement} at the level {level}, at {:?}: {rows:?}", SystemTime::now());
     }
     Ok(reads)
 }
