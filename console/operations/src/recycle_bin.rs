@@ -187,6 +187,7 @@ impl Operations {
         let restored = self.statistics.inside()?.undrop(id, &name).await;
         restored.map_err(|error| OperationError::precondition("undrop", error.message_text()))?;
         Box::pin(self.control.record_all_counters()).await;
+        self.control.update_restored_tables(&self.control.catalog()).await;
         Ok(Undropped { database, name, notes })
     }
 

@@ -54,7 +54,7 @@ impl Operations {
                     .to_datetime(Timestamp::from_second(unix_s.cast_signed()).unwrap_or_default())
                     .date()
             });
-        self.control.prune_restored_tables(&catalog).await;
+        self.control.update_restored_tables(&catalog).await;
         expired.retain(|_, (day, _)| *day == today);
         for (table, rule) in Vec::from_iter(rotated_tables(&Rotations::of(&catalog), &catalog)) {
             if self.control.is_exempt_from_rotation(&catalog, table) {

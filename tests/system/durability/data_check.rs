@@ -34,7 +34,7 @@ pub(super) async fn wait_until_forgotten(cluster: &Cluster) -> Result<()> {
 #[test]
 fn records_do_not_change_without_a_new_version() {
     layout::check("data-check", 1, &Walker::json(&[]).layout::<(StoredRequest, DataCheckReport)>());
-    layout::check("restored-table", 1, &Walker::json(&[]).layout::<RestoredTable>());
+    layout::check("restored-table", 2, &Walker::json(&[]).layout::<RestoredTable>());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -25,7 +25,7 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
     // Tables are rotated in name order, so these come before `log`.
     ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
     let backup = json(&cluster, &["backup", "create"]).await?["id"].to_string().replace('"', "");
-    for name in ["lo_restored", "dropped"] {
+    for name in ["lo_copy", "dropped"] {
         ends_with(
             &cluster,
             0,
@@ -33,8 +33,9 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
         )
         .await?;
     }
-    sql::run(&mut client, &["DROP TABLE dropped"]).await?;
-    ends_with(&cluster, 0, &["table", "undrop", "d.dropped", "--as", "lo_undropped"]).await?;
+    sql::run(&mut client, &["RENAME TABLE lo_copy TO lo_restored", "DROP TABLE dropped"]).await?;
+    ends_with(&cluster, 0, &["table", "undrop", "d.dropped", "--as", "lo_back"]).await?;
+    sql::run(&mut client, &["RENAME TABLE lo_back TO lo_undropped"]).await?;
 
     let path = cluster.dir().join("rotation.yaml").display().to_string();
     let file = format!(
@@ -65,4 +66,26 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
     let export = ends_with(&cluster, 0, &["export"]).await?;
     ensure!(export.contains(RULE), "{export}");
     ends_with(&cluster, 0, &["diff"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_falls_under_a_wildcard_needs_confirmation() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let path = cluster.dir().join("rotation.yaml").display().to_string();
+    let wildcard = "apiVersion: shardline/v1\ndatabases:\n  d:\n    tables:\n      \
+        'log*': {shard_by: range(day), ranges: [{on: s1}], rotation: {every: month, drop_after: 3}}\n";
+    for own in ["", ", rotation: {every: year, drop_after: 10}"] {
+        let file = format!(
+            "{wildcard}      log_tax: {{shard_by: range(day), ranges: [{{on: s1}}]{own}}}\n"
+        );
+        tokio::fs::write(&path, file).await?;
+        ends_with(&cluster, 0, &["apply", "-f", &path, "--yes"]).await?;
+        let create = "CREATE TABLE IF NOT EXISTS d.log_tax (day DATE PRIMARY KEY)";
+        sql::run(&mut cluster.connect().await?, &[create]).await?;
+
+        tokio::fs::write(&path, wildcard).await?;
+        let plan = ends_with(&cluster, 0, &["plan", "-f", &path, "--prune"]).await?;
+        ensure!(plan.contains("log_tax rotation") && plan.contains("irreversible"), "{plan}");
+    }
+    Ok(())
 }

@@ -6,7 +6,9 @@ use crate::{
     step::{Step, StepAction, StepKind},
 };
 use shardline_model::catalog::{Catalog, Table, TableRule};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+
+const DELETES_ROWS: &str = "irreversible: rows older than drop_after are deleted";
 
 /// Returns all desired rotation rules. A table's entry in the file replaces its earlier one.
 pub fn rotations(catalog: &Catalog, wish: &DesiredState<'_>) -> Rotations {
@@ -41,6 +43,7 @@ pub(super) fn plan(
     steps: &mut Vec<Step>,
 ) -> Result<(), String> {
     let (now, then) = (Rotations::of(catalog), rotations(catalog, wish));
+    let planned = Catalog { rules: entries.to_vec(), ..catalog.clone() };
     for key in now.0.keys().chain(then.0.keys()).collect::<BTreeSet<_>>() {
         let (before, after) = (now.0.get(key), then.0.get(key));
         if before == after {
@@ -49,15 +52,33 @@ pub(super) fn plan(
         let name = format!("{} rotation", full_name(&key.0, &key.1));
         // A saved version was valid once, and must stay comparable with the catalog.
         if let Some(rule) = after.filter(|_| !wish.whole) {
-            let planned = Catalog { rules: entries.to_vec(), ..catalog.clone() };
             check(&planned, key, rule, steps).map_err(|why| format!("invalid {name}: {why}"))?;
         }
         let [old, new] = [before, after].map(|rule| rule.map(ToString::to_string));
         let step = Step::new(StepKind::Rule, name, old, new);
         steps.push(match after.and_then(|rule| rule.drop_after) {
-            Some(_) => step.destroying("irreversible: rows older than drop_after are deleted"),
+            Some(_) => step.destroying(DELETES_ROWS),
             None => step,
         });
+    }
+
+    // A table can come under a wildcard's rule without a change of that rule, by losing its own.
+    let earlier: HashMap<_, _> =
+        rotated_tables(&now, catalog).map(|(table, rule)| (table.id, rule)).collect();
+    for (table, rule) in rotated_tables(&then, &planned) {
+        let before = earlier.get(&table.id).copied();
+        let has_own_rule = then.get(&table.database, &table.name).is_some();
+        if rule.drop_after.is_some() && before != Some(rule) && !has_own_rule {
+            let name = format!("{} rotation", full_name(&table.database, &table.name));
+            steps.retain(|it| it.name != name);
+            let step = Step::new(
+                StepKind::Rule,
+                name,
+                before.map(ToString::to_string),
+                Some(rule.to_string()),
+            );
+            steps.push(step.destroying(DELETES_ROWS));
+        }
     }
     Ok(())
 }

@@ -363,6 +363,7 @@ impl Recovery {
             let mut notes =
                 restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
             Box::pin(self.control.record_all_counters()).await;
+            self.control.update_restored_tables(&self.control.catalog()).await;
             if request.configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
