@@ -1,6 +1,7 @@
 //! Tests `shardline_read_consistency`: each level's guarantees and remaining anomalies while
 //! distributed transactions are running, delayed or aborted.
 
+mod characteristics;
 mod defaults;
 mod parents;
 mod row_locks;

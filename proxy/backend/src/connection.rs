@@ -63,7 +63,8 @@ pub struct BackendConnection {
     restoring: Option<(usize, SessionState)>,
     /// The sequence id of the first response packet to the session's own command.
     after_command: u8,
-    /// SET TRANSACTION was sent and no transaction has begun since.
+    /// The next transaction may get an isolation level or access mode that was meant for another.
+    /// The server keeps those of a transaction that an error has ended, and those that were not used.
     characteristics_pending: bool,
     statements: BackendStatementCache,
     /// The connection has temporary tables.
@@ -219,9 +220,20 @@ impl BackendConnection {
 
     /// Records that the response ended with an ERR packet, which carries no status.
     pub fn response_failed(&mut self) {
+        self.characteristics_pending |= self.in_transaction();
         if self.condition == ResponseState::Answering {
             self.condition = ResponseState::Quiet;
         }
+    }
+
+    /// Records that the server may keep transaction characteristics for its next transaction.
+    pub fn note_characteristics(&mut self) {
+        self.characteristics_pending = true;
+    }
+
+    /// Whether a ROLLBACK must discard such characteristics before the next statement.
+    fn has_stale_characteristics(&self) -> bool {
+        self.characteristics_pending && !self.in_transaction()
     }
 
     /// Records the end of a relayed response.
@@ -238,7 +250,7 @@ impl BackendConnection {
         if !self.connection.buffered().is_empty() || wanted.next_transaction().is_some() {
             return false;
         }
-        if self.applied != *wanted {
+        if self.applied != *wanted || self.has_stale_characteristics() {
             return false;
         }
         // Share the state, so that the next check only compares pointers.
@@ -272,7 +284,6 @@ impl BackendConnection {
     pub(super) fn is_at_rest(&self) -> bool {
         self.condition == ResponseState::Quiet
             && !self.in_transaction()
-            && !self.characteristics_pending
             && self.restoring.is_none()
             && self.connection.unsent() == 0
             && self.connection.buffered().is_empty()

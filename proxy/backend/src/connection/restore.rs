@@ -5,6 +5,7 @@ use crate::{
     BackendError,
     state::{Restore, RestoreCommand, SessionState, diff},
 };
+use shardline_txn::sql::ROLLBACK;
 use shardline_wire::command::Command;
 
 impl BackendConnection {
@@ -53,6 +54,10 @@ impl BackendConnection {
         if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
             let is_mariadb = self.server_version().contains("MariaDB");
             restore.change_role(role, &self.applied, wanted, is_mariadb);
+        }
+        if self.has_stale_characteristics() {
+            restore.commands.insert(0, RestoreCommand::Query(ROLLBACK.into()));
+            self.characteristics_pending = false;
         }
         let mut applied = wanted.clone();
         if !restore.is_empty() {

@@ -18,7 +18,7 @@ pub enum RestoreCommand {
     Query(String),
 }
 
-/// The commands to send before a statement; at most 6.
+/// The commands to send before a statement; at most 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
     /// The commands, in order.

@@ -181,11 +181,20 @@ impl Executor {
             })
             .await?;
         }
-        let preamble = self.transaction.preamble(connection.shard());
+        let preamble = self.preamble_for(connection);
         for sql in &preamble {
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
         }
         Ok(QueuedPreamble { preamble: preamble.len(), batch: None })
+    }
+
+    /// The transaction's statements that the caller sends after it has restored the session state.
+    fn preamble_for(&self, connection: &mut BackendConnection) -> SmallVec<[Vec<u8>; 2]> {
+        let preamble = self.transaction.preamble(connection.shard());
+        if preamble.first().is_some_and(|sql| sql.starts_with(b"SET TRANSACTION")) {
+            connection.note_characteristics();
+        }
+        preamble
     }
 
     fn begin_entry(&mut self, connection: &mut BackendConnection) -> Result<(), BackendFailure> {
@@ -227,7 +236,7 @@ impl Executor {
         self.begin_entry(connection)?;
         let mut batch = StatementBatch::default();
         connection.restore_in(&mut batch, &self.state)?;
-        let preamble = self.transaction.preamble(connection.shard());
+        let preamble = self.preamble_for(connection);
         preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push(sql));
         batch.push(sql);
         Ok(QueuedPreamble { preamble: 0, batch: Some(connection.send_batch(batch).await?) })
@@ -312,6 +321,8 @@ impl Executor {
             BranchAction::Hold => self.branches.put(connection),
             BranchAction::Release => self.left(shard),
             BranchAction::Ended(finish) => {
+                // A handler may have hidden the error.
+                connection.note_characteristics();
                 drop(connection);
                 Box::pin(self.finish(finish)).await?;
             }
