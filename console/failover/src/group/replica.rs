@@ -60,10 +60,19 @@ pub(super) fn reconcile(
     {
         return rebuild("its data directory was replaced or rolled back".to_owned());
     }
-    Some(Command::Follow(address(), !is_silent))
+    // Following discards the relay log, which may have the only second copy of acknowledged commits.
+    let is_complete = |other: &ServerProbe| {
+        other.status().is_some_and(|it| it.follows(&record.primary))
+            && record.server(&other.place()).is_trusted
+    };
+    let is_needed = status.has_source(&record.primary)
+        && known.is_consistent()
+        && !probe.replicas.iter().any(is_complete);
+    let drain = preserve(record, replica).filter(|_| is_needed);
+    Some(drain.unwrap_or_else(|| Command::Follow(address(), !is_silent)))
 }
 
-/// The next command for a replica while no primary serves. Nothing that it has is discarded.
+/// The command that applies a stopped replica's relay log. Nothing that it has is discarded.
 pub(super) fn preserve(record: &GroupRecord, replica: &ServerProbe) -> Option<Command> {
     let status = replica.status()?;
     let replication = status.replication.as_ref().filter(|one| !one.apply_failed)?;

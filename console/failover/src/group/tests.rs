@@ -106,3 +106,24 @@ fn replicas_must_catch_up_after_a_pause_of_semisynchronous_replication() {
         assert!(is_promotable(caught_up));
     }
 }
+
+#[test]
+fn the_only_relay_log_is_applied_before_its_replica_reconnects() {
+    let next = |applying: bool, has_other: bool| {
+        let (mut group, now) = (GroupState::new(FailoverLimits::default()), Instant::now());
+        let mut probe = look(false);
+        let other = ServerProbe { address: address(3), ..probe.replicas[0].clone() };
+        probe.replicas.extend(has_other.then_some(other));
+        group.remember(now, &probe);
+        let ProbeOutcome::Status(replica) = &mut probe.replicas[0].answer else {
+            panic!("no status")
+        };
+        let stopped = replica.replication.as_mut().expect("a replica");
+        (stopped.connected, stopped.receiving, stopped.applying) = (false, false, applying);
+        let primary = probe.primary.status().expect("a status");
+        replica::reconcile(&probe, group.record(), &probe.replicas[0], primary)
+    };
+    assert!(matches!(next(false, false), Some(Command::Drain(_))));
+    assert!(matches!(next(true, false), Some(Command::Follow(..))));
+    assert!(matches!(next(false, true), Some(Command::Follow(..))));
+}
