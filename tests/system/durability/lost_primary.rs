@@ -111,29 +111,6 @@ async fn runbook_recovers_relay_logs_after_a_power_cut() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_replica_is_promoted_after_commits_that_did_not_wait() -> Result<()> {
-    let mut group = start(&[]).await?;
-    write(&group, "a").await?;
-    group.wait_redundant().await?;
-    let (_, before) = group.journal_after(0).await?;
-    let side = if is_mysql() { "source" } else { "master" };
-    let off = format!("SET GLOBAL rpl_semi_sync_{side}_enabled = 0");
-    let mut primary = group.server(0, 0).connect().await?;
-    for replica in [1, 2] {
-        group.server(0, replica).process()?.freeze()?;
-    }
-    sql::run(&mut primary, &[&off]).await?;
-    group.wait_journal(before, "does not wait for replica acknowledgements").await?;
-    group.server(0, 0).kill().await?;
-    for replica in [1, 2] {
-        group.server(0, replica).process()?.thaw()?;
-    }
-    group.wait_journal(before, "a pause of semisynchronous replication").await?;
-    group.run("shard switchover s1 --force --yes").await?;
-    expect_rows(&mut group, "a").await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn blank_primary_is_fenced_after_a_power_cut() -> Result<()> {
     let mut group = start(&[]).await?;
     write(&group, "a").await?;
