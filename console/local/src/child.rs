@@ -11,9 +11,11 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::mpsc,
 };
-use tokio::{process::Child, sync::oneshot};
+use tokio::{
+    process::Child,
+    sync::{mpsc, oneshot},
+};
 
 /// The internal command that [`exec_child`] implements.
 pub const EXEC_VERB: &str = "exec-child";
@@ -44,15 +46,15 @@ struct Request {
 #[derive(Clone, Debug)]
 pub struct Spawner {
     helper: PathBuf,
-    requests: mpsc::SyncSender<Request>,
+    requests: mpsc::Sender<Request>,
 }
 
 impl Spawner {
     /// Starts the thread. `helper` is the path of a `shardline` binary.
     pub fn start(helper: PathBuf) -> std::io::Result<Self> {
-        let (requests, inbox) = mpsc::sync_channel::<Request>(16);
+        let (requests, mut inbox) = mpsc::channel::<Request>(16);
         std::thread::Builder::new().name("spawner".into()).spawn(move || {
-            for mut request in inbox {
+            while let Some(mut request) = inbox.blocking_recv() {
                 let child = {
                     let _entered = request.runtime.enter();
                     request.command.process_group(0);
@@ -95,7 +97,8 @@ impl Spawner {
         let (reply, answer) = oneshot::channel();
         let runtime = tokio::runtime::Handle::current();
         self.requests
-            .try_send(Request { command, runtime, reply })
+            .send(Request { command, runtime, reply })
+            .await
             .map_err(|_| LocalError::SpawnerGone)?;
         answer
             .await
@@ -115,4 +118,22 @@ pub fn exec_child(parent: i32, program: &Path, arguments: &[OsString]) -> std::i
         return std::io::Error::other("the parent process has exited");
     }
     Command::new(program).args(arguments).exec()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn more_processes_than_the_queue_holds_start_at_once() {
+        let spawner = Spawner::start("true".into()).expect("a thread");
+        let mut starts = tokio::task::JoinSet::new();
+        for spawner in vec![spawner; 100] {
+            let (program, arguments, environment) = Default::default();
+            let (stdout, stderr) = (Stdio::null(), Stdio::null());
+            let wanted = ChildCommand { program, arguments, environment, stdout, stderr };
+            starts.spawn(async move { spawner.spawn(wanted).await.map(drop) });
+        }
+        starts.join_all().await.into_iter().for_each(|started| started.expect("a process"));
+    }
 }
