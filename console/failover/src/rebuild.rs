@@ -330,13 +330,14 @@ impl Rebuild {
 
         // An apply error suggests changes that were never logged. Moving a directory costs little.
         // Saved transactions must not have the mark of an incomplete copy, which a replay would spread.
-        let is_logged = coverage == Coverage::Complete
-            && !known.has_lost_data
+        let is_logged = !known.has_lost_data
             && !status.history.is_incomplete()
             && (is_drained || self.local.is_none());
         let has_undo_data =
             self.supervisor.member(&self.shard.primary).may_lack_undo_data().await?;
-        if (is_logged && !has_undo_data && shared.contains(&status.received()))
+        let (has_extra, is_read) =
+            (!shared.contains(&status.received()), coverage == Coverage::Complete);
+        if (is_logged && is_read && !has_undo_data && !has_extra)
             || (is_drained && salvage::databases(replica).await?.is_empty())
         {
             return Ok(Salvage::Nothing);
@@ -348,9 +349,11 @@ impl Rebuild {
             }
             return Err(error).inspect_err(|_| drop(std::fs::remove_dir(&directory)));
         }
-        if is_logged {
+        if is_logged && (is_read || has_extra) {
             match salvage::save_transactions(replica, &shared, &directory).await {
-                Ok(()) => return Ok(Salvage::File(directory)),
+                Ok(()) if is_read => return Ok(Salvage::File(directory)),
+                // The primary's copy of the other rows is unproven, so they are saved too.
+                Ok(()) => {}
                 Err(error) => {
                     tracing::warn!(replica = self.name, %error, "cannot save only the extra transactions");
                 }
@@ -360,7 +363,7 @@ impl Rebuild {
             return Ok(Salvage::DataDirectory(directory));
         }
         let dumped = salvage::save_dump(replica, &directory, &self.supervisor.catalog()).await;
-        dumped.inspect_err(|_| drop(std::fs::remove_dir(&directory)))?;
+        dumped.inspect_err(|_| drop(std::fs::remove_dir_all(&directory)))?;
         Ok(Salvage::File(directory))
     }
 }
