@@ -58,10 +58,12 @@ impl Supervisor {
         }
         let mut watcher = ShardWatcher::new(self.clone(), shard.id);
         let mut probe = watcher.probe_patiently(shard).await;
-        // Of equal histories, the first is chosen.
-        probe.replicas.sort_by_key(|it| differs(&self.catalog(), shard, &it.place()));
         watcher.group.remember(Instant::now(), &probe);
         let record = watcher.group.record().clone();
+        // Of equal histories, the first is chosen.
+        probe.replicas.sort_by_key(|it| {
+            (differs(&self.catalog(), shard, &it.place()), !record.server(&it.place()).is_trusted)
+        });
         if probe.primary.working().is_some_and(|primary| record.may_serve(primary)) {
             return Ok(None);
         }

@@ -13,7 +13,7 @@ mod replica;
 
 use crate::{
     gtid::GtidHistory,
-    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe},
+    probe::{ProbeOutcome, Replication, ServerProbe, ServerStatus, ShardProbe, Skips},
     record::{GroupRecord, PrimaryState},
 };
 use cross_zone::CrossZoneAck;
@@ -529,6 +529,12 @@ impl GroupState {
                     "cannot promote a replica: {place} has a replication filter or does not log \
                      all updates, and may have skipped writes that it acknowledged; \
                      bring the primary back online, {REMEDY}"
+                ));
+            }
+            if replica.status().is_some_and(|it| it.skips != Skips::None) {
+                return Err(format!(
+                    "cannot promote a replica: {place} may have skipped writes that it \
+                     acknowledged; bring the primary back online, {REMEDY}"
                 ));
             }
             let known = self.record().server(&place);

@@ -5,7 +5,7 @@
 //! set of numbers per server. Two diverged servers each have GTIDs that the other lacks.
 
 use serde::{Deserialize, Serialize};
-use shardline_binlog::gtid::{GtidSet, GtidSource, parse_uuid};
+use shardline_binlog::gtid::{GtidSet, GtidSource, MariadbGtid, parse_uuid};
 use std::{collections::BTreeMap, fmt};
 
 /// The MariaDB GTID domain that marks an incomplete copy.
@@ -78,12 +78,19 @@ impl GtidHistory {
         missing.map(|((domain, server), last)| (*domain, *server, *last)).collect()
     }
 
-    /// Whether a MariaDB GTID in `next` skips a sequence number of one of these domains.
-    pub(crate) fn has_gap_before(&self, next: &GtidHistory) -> bool {
-        next.last.iter().any(|((domain, _), number)| {
-            let own = self.last.iter().filter(|((it, _), _)| it == domain).map(|(_, last)| *last);
-            own.max().is_some_and(|last| *number > last.saturating_add(1))
-        })
+    /// The highest sequence number of a MariaDB domain.
+    pub(crate) fn last_number(&self, domain: u32) -> Option<u64> {
+        self.last.range((domain, 0)..=(domain, u32::MAX)).map(|(_, number)| *number).max()
+    }
+
+    /// The last MariaDB GTID of each domain.
+    pub(crate) fn position(&self) -> impl Iterator<Item = MariadbGtid> {
+        let mut all = Vec::from_iter(self.last.iter());
+        all.sort_by_key(|(_, sequence)| **sequence);
+        let gtids = all.into_iter().map(|(&(domain, server), &sequence)| {
+            (domain, MariadbGtid { domain, server, sequence })
+        });
+        BTreeMap::from_iter(gtids).into_values()
     }
 
     /// Whether `self` contains all of `other`.

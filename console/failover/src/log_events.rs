@@ -6,11 +6,12 @@ use crate::{
 };
 use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
+use std::ops::ControlFlow;
 
 /// Maximum number of events that one statement lists.
 const PAGE_EVENTS: usize = 2_048;
 /// The offset of a file's first event.
-const FIRST_EVENT: &str = "4";
+pub(super) const FIRST_EVENT: u64 = 4;
 /// The server's messages for a file that does not exist, and for an event that is cut short.
 const NO_SUCH_FILE: &str = "Could not find target log";
 const TORN_EVENT: &str = "Wrong offset or I/O error";
@@ -95,35 +96,54 @@ impl Member {
         Ok(None)
     }
 
-    /// Reads the file `next` and all later ones of a log that does not grow.
+    /// Reads the file `first` and all later ones of a log that does not grow.
     async fn scan(
         &mut self,
         log: &str,
-        mut next: Option<String>,
+        first: Option<String>,
         known: &GtidHistory,
     ) -> Result<LogTail, MemberError> {
         let mut tail = LogTail::default();
-        while let Some(file) = next {
+        if let Some(file) = first {
+            let visit = |event: &[String]| {
+                tail.push(event, known);
+                ControlFlow::Continue(())
+            };
+            self.visit_events(log, Position { file, offset: FIRST_EVENT }, visit).await?;
+        }
+        Ok(tail)
+    }
+
+    /// Passes the rows of `SHOW ... EVENTS` to `visit`, from a position to the end of the last file.
+    pub(super) async fn visit_events(
+        &mut self,
+        log: &str,
+        from: Position,
+        mut visit: impl FnMut(&[String]) -> ControlFlow<()>,
+    ) -> Result<(), MemberError> {
+        let mut next = Some(from);
+        while let Some(Position { file, offset }) = next {
             let show = format!("SHOW {log} EVENTS IN {}", quote_string(&file));
-            let mut offset = FIRST_EVENT.to_owned();
-            let mut count = PAGE_EVENTS;
+            let (mut offset, mut seen, mut count) = (offset.to_string(), 0, PAGE_EVENTS);
             while count > 0 {
-                // Each page skips one event: the file's header, or the last one of the page before.
-                match self.texts(&format!("{show} FROM {offset} LIMIT 1, {count}")).await {
+                match self.texts(&format!("{show} FROM {offset} LIMIT {seen}, {count}")).await {
                     Ok(events) => {
-                        events.iter().for_each(|event| tail.push(event, known));
+                        if events.iter().try_for_each(|event| visit(event)).is_break() {
+                            return Ok(());
+                        }
                         let Some(last) = events.last().and_then(|row| row.get(1)) else { break };
-                        offset.clone_from(last);
+                        // The next page starts at this event, and skips it.
+                        (offset, seen) = (last.clone(), 1);
                     }
-                    Err(error) if error.reason.contains(NO_SUCH_FILE) => return Ok(tail),
+                    Err(error) if error.reason.contains(NO_SUCH_FILE) => return Ok(()),
                     // A crash can leave one at the end. The events before it count.
                     Err(error) if error.reason.contains(TORN_EVENT) => count /= 2,
                     Err(error) => return Err(error),
                 }
             }
-            next = next_file(&file);
+            next = next_file(&file).map(|file| Position { file, offset: FIRST_EVENT });
         }
-        Ok(tail)
+        Ok(())
     }
 }
 

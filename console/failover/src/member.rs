@@ -4,7 +4,7 @@
 use crate::{
     SupervisorError,
     gtid::{GtidHistory, GtidOrigin},
-    probe::{ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus},
+    probe::{ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus, Skips},
     skipped::{ApplierTrace, SkipWatch},
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
@@ -399,8 +399,8 @@ fn status_of(
     let trace = || {
         let file = named("binlog_snapshot_file").filter(|_| dialect == Dialect::Mariadb)?.clone();
         Some(ApplierTrace {
-            starts: counter("com_start_slave")?,
-            changes: counter("com_change_master")? + counter("com_reset")?,
+            restarts: counter("com_start_slave")? + counter("com_change_master")?,
+            resets: counter("com_reset")?,
             end: shardline_binlog::Position { file, offset: counter("binlog_snapshot_position")? },
         })
     };
@@ -411,6 +411,7 @@ fn status_of(
         writer: GtidOrigin::parse(&state.take::<String, _>(0)?)?,
         instance,
         trace: trace(),
+        skips: Skips::None,
         durable_relay_log: state.take::<u8, _>(9)? != 0,
         has_waiting_commit: counter("rpl_semi_sync_master_wait_sessions").unwrap_or(0) > 0,
         read_only: shardline_wire::variable::is_on(state.take::<String, _>(1)?),

@@ -91,6 +91,20 @@ pub struct ServerStatus {
     pub replication: Option<Replication>,
     /// `None` on MySQL, which skips a transaction only by logging its GTID.
     pub trace: Option<crate::skipped::ApplierTrace>,
+    /// What a supervisor's earlier probes of this replica have shown.
+    pub skips: Skips,
+}
+
+/// Whether a replica has skipped transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Skips {
+    /// None is known.
+    #[default]
+    None,
+    /// Its binary log lacks some, and the primary has not confirmed that they are empty.
+    Suspected,
+    /// It lacks changes that its position includes.
+    Found,
 }
 
 /// Replication status of a replica.

@@ -11,6 +11,9 @@ use shardline_admin::dialect::Dialect;
 use shardline_binlog::Position;
 use shardline_model::sql::quote_string;
 
+/// A statement that is logged, and changes no data.
+pub(super) const EMPTY_TRANSACTION: &str = "FLUSH QUERY CACHE";
+
 /// Whether a replica cannot open its relay log or its replication metadata, as after a power cut.
 pub(super) fn has_damaged_files(error: &MemberError) -> bool {
     [1201, 1380, 1871, 1872].iter().any(|number| error.reason.contains(&format!("ERROR {number} ")))
@@ -103,8 +106,7 @@ impl Claim {
         for (domain, server, number) in unlogged {
             let gtid = format!("gtid_domain_id = {domain}, server_id = {server}");
             self.execute(&format!("SET SESSION {gtid}, gtid_seq_no = {number}")).await?;
-            // It is logged, and changes no data.
-            let logged = self.execute("FLUSH QUERY CACHE").await;
+            let logged = self.execute(EMPTY_TRANSACTION).await;
             self.execute("SET SESSION gtid_domain_id = DEFAULT, server_id = DEFAULT").await?;
             logged?;
         }

@@ -1,135 +1,175 @@
-//! Finds the transactions that an operator has made a MariaDB replica skip. A skip counter is used up
-//! between two probes, but it needs a `START SLAVE`, and leaves a gap in the replica's own binary log.
+//! Finds the transactions that an operator has made a MariaDB replica skip, with a skip counter, a
+//! position or a temporary filter. Each needs a restart of replication, and leaves a gap in the
+//! replica's own binary log. So does an empty transaction; the primary's log tells them apart.
+
+mod gaps;
+mod restarts;
+
+pub(crate) use restarts::ApplierTrace;
 
 use crate::{
     gtid::GtidHistory,
-    log_events::gtid_of,
-    member::{LOOK_MAX, Member},
-    probe::ServerStatus,
+    log_events::{FIRST_EVENT, gtid_of},
+    member::{LOOK_MAX, Member, MemberError},
+    probe::{ServerStatus, Skips},
+    relay_log::EMPTY_TRANSACTION,
 };
-use shardline_binlog::Position;
-use shardline_model::sql::quote_string;
+use gaps::{GapFinder, Gaps, has_effect};
+use restarts::{Checkpoint, RestartWatch};
+use shardline_binlog::{Decoder, EventBody, Position, control::Checksum};
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::{
+    account::{Endpoint, endpoint},
+    connection::{Connection, Error},
+    stream::BinlogStream,
+};
+use std::{ops::ControlFlow, time::Duration};
+use tokio::{task::JoinSet, time::timeout};
 
-/// Maximum number of events that are searched for a gap.
-const EVENTS_MAX: usize = 20_000;
+/// Timeout of one search in the primary's binary log, which begins at the start of a file.
+const LOOKUP_MAX: Duration = Duration::from_secs(300);
 
-/// What a probe shows of the statements that control replication, and of the binary log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ApplierTrace {
-    /// The number of `START SLAVE` statements.
-    pub(crate) starts: u64,
-    /// The number of `CHANGE MASTER` and `RESET` statements, after which a gap proves nothing.
-    pub(crate) changes: u64,
-    /// The end of the binary log. It is read after the GTIDs.
-    pub(crate) end: Position,
-}
-
-/// The probes of one server so far.
+/// What the probes of one replica have shown so far.
 #[derive(Debug, Default)]
 pub(super) struct SkipWatch {
-    /// The start of the process that `last` is from.
-    started_unix_s: u64,
-    last: Option<ApplierTrace>,
-    /// Transactions that were not skipped, and a position that is not after them.
-    verified: Option<(GtidHistory, Position)>,
-    /// The history when a start was seen. A gap shows only once a later transaction is logged.
-    started_at: Option<GtidHistory>,
+    restarts: RestartWatch,
+    /// The gaps that the primary has not explained yet, oldest first.
+    unexplained: Vec<Gaps>,
+    /// The search for the first of them, which may outlast a probe.
+    lookup: JoinSet<Option<bool>>,
+    has_skipped: bool,
 }
 
 impl SkipWatch {
-    /// Processes a probe, and returns where to search, if anywhere.
-    fn step(&mut self, status: &ServerStatus) -> Option<(GtidHistory, Position)> {
-        let now = status.trace.as_ref()?;
-        let last = self.last.replace(now.clone());
-        let started_unix_s = status.instance.started_unix_s;
-        let is_same_process =
-            std::mem::replace(&mut self.started_unix_s, started_unix_s) == started_unix_s;
-        let Some(last) = last.filter(|it| is_same_process && it.changes == now.changes) else {
-            (self.verified, self.started_at) = (None, None);
-            return None;
-        };
-        if last.starts != now.starts {
-            self.started_at = Some(status.history.clone());
-            return self.verified.clone();
+    /// Asks the primary about the gaps, for at most the time of one probe each.
+    async fn explain(&mut self, primary: &Endpoint, history: &GtidHistory) {
+        while let Some(gaps) = self.unexplained.first().filter(|it| it.are_within(history)) {
+            if self.lookup.is_empty() {
+                self.lookup.spawn(look_up(primary.clone(), gaps.clone()));
+            }
+            let Ok(Some(Ok(Some(has_changes)))) = timeout(LOOK_MAX, self.lookup.join_next()).await
+            else {
+                return;
+            };
+            self.has_skipped |= has_changes;
+            self.unexplained.remove(0);
         }
-        if self.started_at.as_ref() == Some(&status.history) {
-            return None;
-        }
-        // An idle replica has passed the empty transactions too, which it does not log.
-        let received = status.received();
-        let passed = if status.has_passed(&received) { received } else { status.history.clone() };
-        let earlier = self.verified.replace((passed, last.end));
-        self.started_at.take().and(earlier)
     }
-}
-
-/// Whether the transactions that continue `known` lack a sequence number.
-fn has_gap(mut known: GtidHistory, logged: impl Iterator<Item = GtidHistory>) -> bool {
-    for gtid in logged {
-        if known.has_gap_before(&gtid) {
-            return true;
-        }
-        known = known.with(&gtid);
-    }
-    false
 }
 
 impl Member {
-    /// Whether a replica in this state is found to have skipped a transaction since its last probes.
-    pub(super) async fn has_skipped(&mut self, status: &ServerStatus) -> bool {
-        let Some((known, Position { file, offset })) = self.skips.step(status) else {
-            return false;
-        };
-        let show = format!(
-            "SHOW BINLOG EVENTS IN {} FROM {offset} LIMIT {EVENTS_MAX}",
-            quote_string(&file)
-        );
-        let events = self.ask(&show, LOOK_MAX).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot check whether a restarted replica has skipped a transaction");
-            Vec::new()
-        });
-        let logged = events.iter().filter_map(|event| {
-            let text = |at| event.get_opt::<String, _>(at)?.ok();
-            gtid_of(&text(5)?).filter(|_| text(2).as_deref() == Some("Gtid"))
-        });
-        has_gap(known, logged)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn history(text: &str) -> GtidHistory {
-        GtidHistory::parse(text).expect("a history")
-    }
-
-    #[test]
-    fn a_gap_is_a_missing_number_of_a_known_domain() {
-        for (logged, expected) in
-            [("0-1-6 0-1-7 0-2-8 5-2-90 0-2-9", false), ("0-1-9", true), ("0-1-8 0-1-10", true)]
+    /// Searches the binary log of a replica in this state, if its replication was restarted.
+    pub(super) async fn find_gaps(&mut self, status: &ServerStatus) {
+        if self.skips.restarts.is_other_log(status) {
+            self.skips = SkipWatch::default();
+        }
+        let Some(from) = self.skips.restarts.observe(status) else { return };
+        let mut found = self.search_log(from.clone()).await;
+        if matches!(found, Ok((Some(_), ref end)) if end.position == from.position)
+            && !from.passed.contains(&status.history)
         {
-            assert_eq!(
-                has_gap(history("0-3-2,0-1-7"), logged.split(' ').map(history)),
-                expected,
-                "{logged}"
-            );
+            // After a rotation, the server may pair the new file with an offset in the old one.
+            let position = Position { offset: FIRST_EVENT, ..from.position };
+            found = self.search_log(Checkpoint { position, ..from }).await;
+        }
+        match found {
+            Ok((gaps, end)) => {
+                self.skips.restarts.searched(end);
+                self.skips.unexplained.extend(gaps);
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot check for skipped transactions; will retry")
+            }
         }
     }
 
-    #[test]
-    fn a_start_is_searched_until_a_later_transaction_is_logged() {
-        let mut watch = SkipWatch::default();
-        let mut searched_from = |starts, changes, number: u64| {
-            let end = Position { file: "binlog.000001".to_owned(), offset: number };
-            let trace = Some(ApplierTrace { starts, changes, end });
-            let history = history(&format!("0-1-{number}"));
-            watch
-                .step(&ServerStatus { trace, history, ..ServerStatus::default() })
-                .map(|it| it.1.offset)
-        };
-        let probes = [(1, 0, 5), (1, 0, 6), (2, 0, 6), (2, 0, 6), (2, 0, 8), (2, 0, 9), (3, 1, 20)];
-        let found = probes.map(|(starts, changes, number)| searched_from(starts, changes, number));
-        assert_eq!(found, [None, None, Some(5), None, Some(5), None, None]);
+    /// Whether this replica has skipped a transaction. `history` is the primary's, if it responds.
+    pub(super) async fn skips(
+        &mut self,
+        primary: &ServerAddress,
+        history: Option<&GtidHistory>,
+    ) -> Skips {
+        if let Some(history) = history {
+            self.skips.explain(&endpoint(primary, &self.account), history).await;
+        }
+        if self.skips.has_skipped {
+            Skips::Found
+        } else if self.skips.restarts.is_search_due() || !self.skips.unexplained.is_empty() {
+            Skips::Suspected
+        } else {
+            Skips::None
+        }
     }
+
+    /// The gaps from a checkpoint up to the SQL thread's position, and the checkpoint there.
+    async fn search_log(
+        &mut self,
+        from: Checkpoint,
+    ) -> Result<(Option<Gaps>, Checkpoint), MemberError> {
+        // It is read first, so that the log has all that was logged up to it.
+        let passed = self.passed_transactions().await?;
+        let (mut finder, mut position) = (GapFinder::new(from.passed), from.position.clone());
+        let mut begun = None;
+        let visit = |event: &[String]| {
+            let [file, offset, kind, _, _, info] = event else { return ControlFlow::Continue(()) };
+            if let Some(gtid) = begun.take().filter(|_| info != EMPTY_TRANSACTION) {
+                finder.add_logged(&gtid);
+            }
+            if kind == "Gtid" {
+                if finder.has_reached(&passed) {
+                    return ControlFlow::Break(());
+                }
+                begun = gtid_of(info);
+                if let Ok(offset) = offset.parse() {
+                    position = Position { file: file.clone(), offset };
+                }
+            }
+            ControlFlow::Continue(())
+        };
+        self.visit_events("BINLOG", from.position, visit).await?;
+        finder.add_passed(&passed);
+        let (passed, gaps) = finder.finish();
+        Ok((gaps, Checkpoint { passed, position }))
+    }
+}
+
+/// Whether a transaction in the gaps has changed anything; `None` if the primary cannot tell now.
+async fn look_up(primary: Endpoint, gaps: Gaps) -> Option<bool> {
+    match timeout(LOOKUP_MAX, has_changes(&primary, gaps)).await.ok()? {
+        Ok(found) => Some(found),
+        // Nothing can prove any more that they were empty.
+        Err(Error::Purged(_) | Error::Binlog(_)) => Some(true),
+        Err(error) => {
+            tracing::warn!(%error, "cannot look up the transactions that a replica has not logged");
+            None
+        }
+    }
+}
+
+async fn has_changes(primary: &Endpoint, mut gaps: Gaps) -> Result<bool, Error> {
+    let connection = Connection::open(primary).await?;
+    let mut events = BinlogStream::open_after(connection, &gaps.start()).await?;
+    let (mut decoder, mut current) = (Decoder::new(Checksum::Crc32), None);
+    while !gaps.is_empty() {
+        let event = decoder.decode(events.wait().await?);
+        let body = event.map_err(|error| Error::Binlog(error.to_string()))?.body;
+        if let EventBody::MariadbGtid(event) = &body {
+            current = Some(*event);
+        }
+        let Some(transaction) = current else { continue };
+        let (changes, ends) = match &body {
+            EventBody::Query(query) => {
+                let ends = [&b"COMMIT"[..], b"ROLLBACK"].contains(&&query.sql[..]);
+                (has_effect(&query.sql), transaction.standalone || ends)
+            }
+            other => (matches!(other, EventBody::TableMap(_)), matches!(other, EventBody::Xid(_))),
+        };
+        if changes && gaps.contains(transaction.gtid) {
+            return Ok(true);
+        }
+        if ends {
+            gaps.forget_through(transaction.gtid);
+        }
+    }
+    Ok(false)
 }

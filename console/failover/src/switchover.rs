@@ -234,6 +234,9 @@ impl Supervisor {
             return Err(new.error("no longer replicating from the primary").into());
         }
         let record = self.require_serving(shard, &mut old).await?;
+        if record.server(&place(&new.address)).fork.is_some() {
+            return Err(new.error("it lacks changes or has diverged, and will be rebuilt").into());
+        }
         drain(&mut old).await?;
         old.execute("SET SESSION lock_wait_timeout = 1").await?;
         let locked = old.execute("FLUSH TABLES WITH READ LOCK");

@@ -13,6 +13,7 @@ use crate::{
     record::{GroupRecord, PrimaryState},
     relay_log::has_damaged_files,
     sequences,
+    skipped::SkipWatch,
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
@@ -53,12 +54,11 @@ pub(super) struct ShardWatcher {
 }
 
 /// A replica's binlog filter counts as a replication filter: its log would serve no other server.
-/// So does a skipped transaction, for one probe, after which the replica is rebuilt.
 async fn probe_replica(member: &mut Member, catalog: &Catalog) -> ServerProbe {
     let mut probe = member.look().await;
-    if let ProbeOutcome::Status(status) = &mut probe.answer
-        && (member.has_skipped(status).await
-            || member.unlogged_database(status, catalog).await.is_some())
+    let ProbeOutcome::Status(status) = &mut probe.answer else { return probe };
+    member.find_gaps(status).await;
+    if member.unlogged_database(status, catalog).await.is_some()
         && let Some(replication) = &mut status.replication
     {
         replication.is_filtered = true;
@@ -202,16 +202,30 @@ impl ShardWatcher {
                 self.members.push(member.unwrap_or_else(|| self.supervisor.member(address)));
             }
         }
-        let (primary, replicas) = self.members.split_at_mut(1);
-        let mut replicas = join_all(replicas.iter_mut().map(|it| probe_replica(it, catalog))).await;
+        let record = GroupRecord::stored(catalog, shard.id);
+        for member in &mut self.members {
+            let known = record.servers.get(&place(&member.address));
+            let awaits_rebuild = known.is_some_and(|it| it.has_lost_data && it.fork.is_some());
+            if awaits_rebuild || member.address == shard.primary {
+                member.skips = SkipWatch::default();
+            }
+        }
+        let (primary, members) = self.members.split_at_mut(1);
+        let mut replicas = join_all(members.iter_mut().map(|it| probe_replica(it, catalog))).await;
         let primary = primary[0].look().await;
+        let history = primary.status().map(|it| &it.history);
+        for (member, probe) in members.iter_mut().zip(&mut replicas) {
+            if let ProbeOutcome::Status(status) = &mut probe.answer {
+                status.skips = member.skips(&shard.primary, history).await;
+            }
+        }
         let zone = |address: &ServerAddress| catalog.zone_of(&address.host, address.port);
         let own = zone(&shard.primary);
         if own.is_some() && shard.replicas.iter().any(|replica| zone(replica) != own) {
             replicas.iter_mut().for_each(|seen| seen.near = zone(&seen.address) == own);
         }
         let distant = Supervisor::is_distant(catalog, shard);
-        ShardProbe { primary, replicas, distant, record: GroupRecord::stored(catalog, shard.id) }
+        ShardProbe { primary, replicas, distant, record }
     }
 
     /// Claims a server, provided that its role is unchanged since the last probe.
@@ -231,7 +245,7 @@ impl ShardWatcher {
         }
     }
 
-    fn last_status(&self, server: &ServerAddress) -> Option<&ServerStatus> {
+    pub(super) fn last_status(&self, server: &ServerAddress) -> Option<&ServerStatus> {
         let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
         all.find(|seen| seen.address == *server).and_then(ServerProbe::status)
     }

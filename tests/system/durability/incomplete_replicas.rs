@@ -30,35 +30,7 @@ async fn no_replica_is_promoted_after_commits_that_did_not_wait() -> Result<()> 
 mod slow {
     use crate::durability::lost_primary::{expect_rows, start, write};
     use anyhow::{Result, ensure};
-    use shardline_tests::{server::is_mysql, sql, timing::HANG, wait};
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_replica_that_skips_a_transaction_is_rebuilt() -> Result<()> {
-        let mut group = start(&[]).await?;
-        write(&group, "a").await?;
-        group.wait_redundant().await?;
-        group.checksums(0, "d.t").await?;
-        let (mut primary, mut replica) =
-            (group.server(0, 0).connect().await?, group.server(0, 1).connect().await?);
-
-        group.cluster.proxies[0].process.freeze()?;
-        sql::run(
-            &mut replica,
-            &["STOP SLAVE", "SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"],
-        )
-        .await?;
-        sql::run(&mut primary, &["INSERT INTO d.t VALUES ('b')", "INSERT INTO d.t VALUES ('c')"])
-            .await?;
-        wait::until("the replica has skipped", HANG, || async {
-            let skipped = "SELECT MAX(name) m FROM d.t HAVING m = 'c' AND COUNT(*) = 2";
-            sql::value(&mut sql::connect(replica.opts().clone()).await?, skipped).await
-        })
-        .await?;
-        group.cluster.proxies[0].process.thaw()?;
-
-        group.wait_journal(0, "was rebuilt").await?;
-        expect_rows(&mut group, "a,b,c").await
-    }
+    use shardline_tests::{server::is_mysql, sql};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn replicas_whose_relay_logs_were_discarded_are_not_promoted() -> Result<()> {

@@ -46,6 +46,7 @@ mod server_dump;
 mod server_environment;
 mod settings;
 mod shard_removal;
+mod skipped_transactions;
 mod standalone;
 mod stored_programs;
 mod unlocked_reads;

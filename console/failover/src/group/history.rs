@@ -3,7 +3,7 @@
 
 use crate::{
     gtid::GtidHistory,
-    probe::{ServerProbe, ServerStatus, ShardProbe},
+    probe::{ServerProbe, ServerStatus, ShardProbe, Skips},
     record::{GroupRecord, PrimaryState},
 };
 use std::{
@@ -160,7 +160,8 @@ impl HistoryTracker {
         let server = self.record.server_mut(name);
         let progress = self.replicas.entry(name.to_owned()).or_default();
         let has_restarted = server.instance.started_unix_s != status.instance.started_unix_s;
-        let has_lost_data = server.shortfall(status).is_some() || status.is_filtered();
+        let lacks_changes = status.is_filtered() || status.skips == Skips::Found;
+        let has_lost_data = server.shortfall(status).is_some() || lacks_changes;
         let is_receiving = status.replication.as_ref().is_some_and(|one| one.receiving);
         // An operator's CHANGE MASTER between two probes shows only in this way.
         let has_less = !status.has_unread_relay_log() && {
@@ -171,7 +172,7 @@ impl HistoryTracker {
             || has_less
             || (has_restarted && !status.durable_relay_log)
             || (is_receiving && (has_restarted || progress.had_unread_relay_log));
-        if has_lost_data || has_lost_relay_log {
+        if has_lost_data || has_lost_relay_log || status.skips == Skips::Suspected {
             server.is_trusted = false;
             progress.target = None;
         }
@@ -179,7 +180,7 @@ impl HistoryTracker {
             server.has_restarted = true;
             progress.target = None;
         }
-        if server.has_other_identity(status) || status.is_filtered() {
+        if server.has_other_identity(status) || lacks_changes {
             server.fork = Some(GtidHistory::default());
         }
         if has_lost_data {
@@ -320,7 +321,7 @@ impl HistoryTracker {
     /// Records the progress of a replica that follows the serving primary.
     fn advance(&mut self, name: &str, status: &ServerStatus, primary: &ServerStatus) {
         let server = self.record.server_mut(name);
-        if server.fork.is_some() {
+        if server.fork.is_some() || status.skips != Skips::None {
             return;
         }
         let received = status.received();

@@ -1,0 +1,106 @@
+//! Decides from a replica's probes when, and from where, its binary log must be searched. No I/O.
+
+use crate::{gtid::GtidHistory, probe::ServerStatus};
+use shardline_binlog::Position;
+
+/// What a probe shows of the statements that control replication, and of the binary log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApplierTrace {
+    /// The number of `START SLAVE` and `CHANGE MASTER` statements.
+    pub(crate) restarts: u64,
+    /// The number of `RESET` statements. A rebuild runs two: for replication and for the binary log.
+    pub(crate) resets: u64,
+    /// The end of the binary log. It is read after the GTIDs.
+    pub(crate) end: Position,
+}
+
+/// Transactions that need no search, and a position in the log that is not after them.
+#[derive(Clone, Debug)]
+pub(super) struct Checkpoint {
+    pub(super) passed: GtidHistory,
+    pub(super) position: Position,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct RestartWatch {
+    last: Option<ServerStatus>,
+    /// From the last probe. It counts once the next one shows that nothing was restarted meanwhile.
+    unconfirmed: Option<Checkpoint>,
+    checkpoint: Option<Checkpoint>,
+    /// Whether the last probe showed a restart, whose skips may not have been complete.
+    was_restarted: bool,
+    is_search_due: bool,
+}
+
+impl RestartWatch {
+    /// Whether the earlier probes were of another process, or of data that has been replaced.
+    pub(super) fn is_other_log(&self, status: &ServerStatus) -> bool {
+        let resets = |status: &ServerStatus| status.trace.as_ref().map_or(0, |it| it.resets);
+        self.last.as_ref().is_some_and(|last| {
+            last.instance.started_unix_s != status.instance.started_unix_s
+                || resets(status) > resets(last) + 1
+                || last.history.is_incomplete()
+                || !status.history.contains(&last.history)
+        })
+    }
+
+    /// Processes a probe, and returns where to search, if anywhere.
+    pub(super) fn observe(&mut self, status: &ServerStatus) -> Option<Checkpoint> {
+        let now = status.trace.as_ref()?;
+        let last = self.last.replace(status.clone())?.trace?;
+        // The position of a stopped replica can be set.
+        let is_applying = status.replication.as_ref().is_some_and(|it| it.applying);
+        let is_restarted = last.restarts != now.restarts || !is_applying;
+        let unconfirmed = self.unconfirmed.take();
+        if std::mem::replace(&mut self.was_restarted, is_restarted)
+            || is_restarted
+            || self.is_search_due
+        {
+            self.is_search_due = self.checkpoint.is_some();
+            return self.checkpoint.clone();
+        }
+        // An idle replica has passed the empty transactions too, which it does not log.
+        let received = status.received();
+        let passed = if status.has_passed(&received) { received } else { status.history.clone() };
+        let current = Checkpoint { passed, position: last.end };
+        self.checkpoint = unconfirmed.or(self.checkpoint.take()).or_else(|| Some(current.clone()));
+        self.unconfirmed = Some(current);
+        None
+    }
+
+    /// Records where a search has ended.
+    pub(super) fn searched(&mut self, end: Checkpoint) {
+        (self.checkpoint, self.is_search_due) = (Some(end), false);
+    }
+
+    /// Whether the last search has failed.
+    pub(super) fn is_search_due(&self) -> bool {
+        self.is_search_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::probe::Replication;
+
+    #[test]
+    fn a_restart_is_searched_from_before_it_until_a_search_succeeds() {
+        let mut watch = RestartWatch::default();
+        let mut searched_from = |(restarts, offset, succeeds): (u64, u64, bool)| {
+            let position = Position { file: "binlog.000001".to_owned(), offset };
+            let from = watch.observe(&ServerStatus {
+                trace: Some(ApplierTrace { restarts, resets: 0, end: position.clone() }),
+                replication: Some(Replication { applying: true, ..Replication::default() }),
+                ..ServerStatus::default()
+            })?;
+            if succeeds {
+                watch.searched(Checkpoint { position, ..from.clone() });
+            }
+            Some(from.position.offset)
+        };
+        let probes = [(1, 4), (1, 5), (1, 6), (1, 7), (2, 8), (2, 9), (2, 10), (2, 11)];
+        let found = probes.map(|(restarts, offset)| searched_from((restarts, offset, offset != 9)));
+        assert_eq!(found, [None, None, None, None, Some(5), Some(8), Some(8), None]);
+    }
+}

@@ -1,0 +1,111 @@
+//! A MariaDB replica that an operator has made to skip a transaction.
+
+use crate::durability::lost_primary::{expect_rows, start, write};
+use anyhow::{Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{groups::ReplicatedCluster, sql, timing::HANG, wait};
+
+const BY_COUNTER: [&str; 2] = ["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"];
+
+/// Waits until the supervisor has probed a replica several times.
+async fn wait_for_probes(replica: &mut Conn) -> Result<()> {
+    let probes = "SELECT variable_value FROM information_schema.global_status \
+                  WHERE variable_name = 'Com_show_slave_status'";
+    let before: u64 = sql::value(replica, probes).await?.parse()?;
+    wait::until("some probes", HANG, || async {
+        let now = sql::value(&mut sql::connect(replica.opts().clone()).await?, probes).await?;
+        ensure!(now.parse::<u64>()? >= before + 8);
+        Ok(())
+    })
+    .await
+}
+
+/// Stops the supervisor and the first replica, and commits `change` on the primary. Then runs `skip` on
+/// the replica, with `POSITION` as the primary's, until the replica has passed the change.
+async fn skip(group: &mut ReplicatedCluster, change: &[&str], skip: &[&str]) -> Result<()> {
+    group.wait_redundant().await?;
+    group.checksums(0, "d.t").await?;
+    let (mut primary, mut replica) =
+        (group.server(0, 0).connect().await?, group.server(0, 1).connect().await?);
+    wait_for_probes(&mut replica).await?;
+
+    group.cluster.proxies[0].process.freeze()?;
+    sql::run(&mut replica, &["STOP SLAVE"]).await?;
+    sql::run(&mut primary, change).await?;
+    let position = sql::value(&mut primary, "SELECT @@gtid_binlog_pos").await?;
+    sql::run(
+        &mut replica,
+        &Vec::from_iter(skip.iter().map(|it| it.replace("POSITION", &position))),
+    )
+    .await?;
+    let waited = format!("SELECT MASTER_GTID_WAIT('{position}', {})", HANG.as_secs());
+    ensure!(sql::value(&mut replica, &waited).await? == "0");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_skipped_the_last_commit_is_not_promoted() -> Result<()> {
+    let mut group = start(&[]).await?;
+    skip(&mut group, &["INSERT INTO d.t VALUES ('a')"], &BY_COUNTER).await?;
+    group.server(0, 0).kill().await?;
+    group.cluster.proxies[0].process.thaw()?;
+
+    group.wait_journal(0, "may have skipped writes").await?;
+    group.run("shard switchover s1 --force --yes").await?;
+    ensure!(group.primary(0).await? == 2);
+    group.wait_journal(0, "was rebuilt").await?;
+    expect_rows(&mut group, "a").await
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_skips_a_transaction_is_rebuilt() -> Result<()> {
+        let by_position = ["SET GLOBAL gtid_slave_pos = 'POSITION'", "START SLAVE"];
+        let by_filter = [
+            "CHANGE MASTER TO IGNORE_DOMAIN_IDS = (0)",
+            "START SLAVE",
+            "DO MASTER_GTID_WAIT('POSITION', 60)",
+            "STOP SLAVE",
+            "FLUSH LOCAL BINARY LOGS",
+            "CHANGE MASTER TO IGNORE_DOMAIN_IDS = ()",
+            "START SLAVE",
+        ];
+        let inserts = ["INSERT INTO d.t VALUES ('a')", "INSERT INTO d.t VALUES ('b')"];
+        for way in [&BY_COUNTER[..], &by_position, &by_filter] {
+            let mut group = start(&[]).await?;
+            skip(&mut group, &inserts, way).await?;
+            group.cluster.proxies[0].process.thaw()?;
+            group.wait_journal(0, "was rebuilt").await?;
+            expect_rows(&mut group, "a,b").await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_empty_transaction_is_no_skip() -> Result<()> {
+        let mut group = start(&[]).await?;
+        let empty = [
+            "INSERT INTO d.t VALUES ('a')",
+            "BEGIN",
+            "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR 1062 BEGIN END; \
+             INSERT INTO d.t VALUES ('undone'), ('a'); END",
+            "SAVEPOINT s",
+            "COMMIT",
+        ];
+        skip(&mut group, &empty, &["START SLAVE"]).await?;
+        let logged = "SELECT @@gtid_binlog_pos = @@gtid_slave_pos";
+        ensure!(sql::value(&mut group.server(0, 1).connect().await?, logged).await? == "0");
+        group.cluster.proxies[0].process.thaw()?;
+        wait_for_probes(&mut group.server(0, 1).connect().await?).await?;
+        write(&group, "b").await?;
+        expect_rows(&mut group, "a,b").await?;
+
+        group.server(0, 0).kill().await?;
+        group.wait_journal(0, "promoted").await?;
+        let (journal, _) = group.journal_after(0).await?;
+        ensure!(!journal.contains("skipped"), "{journal}");
+        Ok(())
+    }
+}
