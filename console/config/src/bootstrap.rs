@@ -3,6 +3,7 @@
 
 use crate::{
     Seed,
+    planner::confirmations::Confirmations,
     seed::{SeedShard, SeedUser},
     settings::SharedSettings,
 };
@@ -87,8 +88,12 @@ pub fn changes(
         }
     }
     if let Some(rules) = &seed.rules {
-        changes.extend((catalog.rules != *rules).then(|| Change::SetRules(rules.clone())));
-        changes.extend(seed.rotations.change(catalog));
+        let set = (catalog.rules != *rules).then(|| Change::SetRules(rules.clone()));
+        let changed = Vec::from_iter(set.into_iter().chain(seed.rotations.change(catalog)));
+        if !changed.is_empty() {
+            changes.extend(Confirmations::freeze(catalog, &seed.rotations));
+        }
+        changes.extend(changed);
     }
     for wanted in &seed.users {
         let known = catalog.users.get(&wanted.name).map(Arc::as_ref);

@@ -4,6 +4,7 @@
 //! Objects missing from the file are left alone unless `prune` is set, and an absent section is
 //! ignored. Nothing here moves rows: such steps are listed with the command that performs them.
 
+pub mod confirmations;
 mod rotations;
 mod servers;
 mod tables;

@@ -19,7 +19,9 @@ const RECORD_NAME: &str = "rules";
 const AHEAD_MAX: u16 = 366;
 
 /// The calendar period that one range covers, in UTC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum RotationPeriod {
     /// A day.
@@ -146,6 +148,11 @@ impl Rotations {
     /// Returns the rule of the entry with these names or patterns.
     pub fn get(&self, database: &str, table: &str) -> Option<&RotationSpec> {
         self.0.get(&(database.to_owned(), table.to_owned()))
+    }
+
+    /// Whether any rule has `drop_after`.
+    pub fn deletes_rows(&self) -> bool {
+        self.0.values().any(|rule| rule.drop_after.is_some())
     }
 
     /// Returns the change that stores these rules, or `None` if the catalog already has them.

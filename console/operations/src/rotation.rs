@@ -11,7 +11,7 @@ use shardline_admin::{
 };
 use shardline_base::Shutdown;
 use shardline_config::{
-    planner::{full_name, rotated_tables},
+    planner::{confirmations::Confirmations, full_name, rotated_tables},
     rotation::{RotationSpec, Rotations},
 };
 use shardline_model::{
@@ -56,16 +56,22 @@ impl Operations {
             });
         self.control.update_restored_tables(&catalog).await;
         expired.retain(|_, (day, _)| *day == today);
-        for (table, rule) in Vec::from_iter(rotated_tables(&Rotations::of(&catalog), &catalog)) {
+        let cutoff = |table: &Table, rule: &RotationSpec| {
+            let kept = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok())?;
+            schedule::start(rule.every, retention_day, -i32::from(kept))
+        };
+        let rules = Rotations::of(&catalog);
+        if let Err(error) = self.confirm_harmless(&catalog, &rules, cutoff).await {
+            tracing::warn!(%error, "cannot record the tables that are rotated; will retry");
+        }
+        for (table, rule) in Vec::from_iter(rotated_tables(&rules, &catalog)) {
             if self.control.is_exempt_from_rotation(&catalog, table) {
                 continue;
             }
             let moved = self.move_ranges(&catalog, table, rule, today).await;
-            let cutoff = rule.drop_after.filter(|_| rule.group_of(&catalog, table).is_ok());
-            let cutoff = cutoff
-                .and_then(|kept| schedule::start(rule.every, retention_day, -i32::from(kept)));
             let mut deleted = Ok(false);
-            if let Some(cutoff) = cutoff.filter(|it| expired.get(&table.id) != Some(&(today, *it)))
+            if let Some(cutoff) =
+                cutoff(table, rule).filter(|it| expired.get(&table.id) != Some(&(today, *it)))
             {
                 deleted = self.delete_expired(table, rule, cutoff).await;
                 expired.extend((deleted == Ok(true)).then_some((table.id, (today, cutoff))));
@@ -75,6 +81,40 @@ impl Operations {
                 tracing::warn!(table, %error, "cannot rotate the table's ranges; will retry");
             }
         }
+    }
+
+    /// Records the new tables, and confirms those others from which their rule deletes nothing now.
+    async fn confirm_harmless(
+        &self,
+        catalog: &Catalog,
+        rules: &Rotations,
+        cutoff: impl Fn(&Table, &RotationSpec) -> Option<Date>,
+    ) -> Result<(), OperationError> {
+        let mut confirmed = Confirmations::of(catalog);
+        for (table, rule) in Vec::from_iter(rotated_tables(rules, catalog)) {
+            let Some(cutoff) = cutoff(table, rule).filter(|_| !confirmed.covers(table, rule))
+            else {
+                continue;
+            };
+            let any = format!("SELECT 1 {} LIMIT 1", expired_rows(table, cutoff));
+            let has_none = async { self.connect_proxy().await?.texts(&any).await };
+            if self.control.is_exempt_from_rotation(catalog, table)
+                || has_none.await.is_ok_and(|rows| rows.is_empty())
+            {
+                confirmed.add(table, rule);
+            }
+        }
+        match confirmed.change(catalog).filter(|_| rules.deletes_rows()) {
+            Some(change) => self.control.propose(change).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    async fn connect_proxy(&self) -> Result<Server, OperationError> {
+        let login = self.recovery.own_login()?;
+        let address = ServerAddress { host: login.host, port: login.port, socket: None };
+        let account = Account { user: login.user, password: login.password, roots: None };
+        Server::connect("(all)", &address, &account).await
     }
 
     /// Starts the next job that the rule calls for, unless the table is being moved.
@@ -128,16 +168,12 @@ impl Operations {
         rule: &RotationSpec,
         cutoff: Date,
     ) -> Result<bool, OperationError> {
-        let login = self.recovery.own_login()?;
-        let address = ServerAddress { host: login.host, port: login.port, socket: None };
-        let account = Account { user: login.user, password: login.password, roots: None };
-        let mut proxy = Server::connect("(all)", &address, &account).await?;
+        let mut proxy = self.connect_proxy().await?;
         proxy.run("SET foreign_key_checks = 1").await?;
         // Rows that are read and not deleted then stay unlocked.
         proxy.run("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
         let name = quote_qualified(&table.database, &table.name);
-        let key = quote_identifier(&table.key_column_names().concat());
-        let delete = format!("DELETE FROM {name} WHERE {key} < '{cutoff}' LIMIT {DELETED_ROWS}");
+        let delete = format!("DELETE {} LIMIT {DELETED_ROWS}", expired_rows(table, cutoff));
         let (begun, mut rows, mut is_done) = (Instant::now(), 0, false);
         while !is_done && begun.elapsed() < DELETE_TIME && self.still_applies(table, rule) {
             proxy.run(&delete).await?;
@@ -150,20 +186,34 @@ impl Operations {
         Ok(is_done)
     }
 
-    /// Whether neither the table nor its rule has changed.
+    /// Whether neither the table nor its rule has changed, and the rule is confirmed for it.
     fn still_applies(&self, table: &Table, rule: &RotationSpec) -> bool {
         let catalog = self.control.meta.catalog();
         rotated_tables(&Rotations::of(&catalog), &catalog).any(|found| found == (table, rule))
+            && Confirmations::of(&catalog).covers(table, rule)
     }
+}
+
+/// The `FROM` and `WHERE` clauses for a table's rows before `cutoff`.
+fn expired_rows(table: &Table, cutoff: Date) -> String {
+    let key = quote_identifier(&table.key_column_names().concat());
+    format!("FROM {} WHERE {key} < '{cutoff}'", quote_qualified(&table.database, &table.name))
 }
 
 #[cfg(test)]
 mod tests {
-    use shardline_config::rotation::StoredRotations;
+    use shardline_config::{
+        planner::confirmations::StoredConfirmations, rotation::StoredRotations,
+    };
     use shardline_formats::{Walker, layout};
 
     #[test]
     fn the_record_does_not_change_without_a_new_version() {
         layout::check("rotation-rules", 1, &Walker::json(&[]).layout::<StoredRotations>());
+        layout::check(
+            "rotation-confirmations",
+            1,
+            &Walker::json(&[]).layout::<StoredConfirmations>(),
+        );
     }
 }

@@ -89,3 +89,75 @@ async fn a_table_that_falls_under_a_wildcard_needs_confirmation() -> Result<()> 
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_rows_that_come_under_a_rule_wait_for_apply() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+    let by_day = "SHARD BY RANGE (day) (VALUES LESS THAN (MAXVALUE) ON s1)";
+    let create = |name: &str, clause: &str| {
+        let rows = "(UTC_DATE()), (UTC_DATE() - INTERVAL 20 YEAR)";
+        [
+            format!("CREATE TABLE {name} (day DATE PRIMARY KEY) {clause}"),
+            format!("INSERT INTO {name} VALUES {rows}"),
+        ]
+    };
+    sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+    for name in ["other", "log_dropped", "log_long", "kept"] {
+        sql::run(&mut client, &create(name, by_day)).await?;
+    }
+    sql::run(&mut client, &create("log_single", "")).await?;
+    sql::run(&mut client, &["DROP TABLE log_dropped"]).await?;
+
+    let path = cluster.dir().join("rotation.yaml").display().to_string();
+    let entry = |name: &str, years: u32| {
+        let rule = format!("{{every: year, drop_after: {years}}}");
+        format!(
+            "      '{name}': {{shard_by: range(day), ranges: [{{on: s1}}], rotation: {rule}}}\n"
+        )
+    };
+    let head = "apiVersion: shardline/v1\ndatabases:\n  d:\n    tables:\n";
+    let file = format!("{head}{}{}", entry("log_*", 5), entry("log_long", 50));
+    tokio::fs::write(&path, &file).await?;
+    ends_with(&cluster, 0, &["apply", "-f", &path, "--yes"]).await?;
+    tokio::fs::write(&path, file.replace("50", "60")).await?;
+    let longer = ends_with(&cluster, 0, &["plan", "-f", &path]).await?;
+    ensure!(!longer.contains("irreversible"), "{longer}");
+
+    ends_with(&cluster, 0, &["table", "undrop", "d.log_dropped"]).await?;
+    let rename = "RENAME TABLE other TO log_other, log_long TO log_older";
+    sql::run(&mut client, &[rename, &format!("ALTER TABLE log_single {by_day}")]).await?;
+    cluster.stop().await?;
+    tokio::fs::write(&path, file + &entry("kept", 1)).await?;
+    cluster.restart(&["--config", &path]).await?;
+
+    // Tables are rotated in name order, so the others have had their turn before this one.
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["USE d"]).await?;
+    sql::run(&mut client, &create("log_z", "")).await?;
+    let wait_for = async |tables: &[&str], rows: u64| {
+        wait::until("the rotation", Duration::from_secs(240), async || {
+            let counts = check(&cluster, "d", tables).await?;
+            ensure!(counts.iter().all(|it| *it == rows), "{counts:?}");
+            Ok(())
+        })
+        .await
+    };
+    wait_for(&["log_z"], 1).await?;
+    let waiting = ["kept", "log_dropped", "log_older", "log_other", "log_single"];
+    ensure!(check(&cluster, "d", &waiting).await? == [2; 5]);
+    wait::until("the alarms", Duration::from_secs(240), async || {
+        let alarms = ends_with(&cluster, 0, &["alarm", "list"]).await?;
+        ensure!(waiting.iter().all(|it| alarms.contains(&format!("d.{it} "))), "{alarms}");
+        Ok(())
+    })
+    .await?;
+
+    let plan = ends_with(&cluster, 0, &["plan", "-f", &path]).await?;
+    ensure!(waiting.iter().all(|it| plan.contains(&format!("{it} rotation"))), "{plan}");
+    ensure!(plan.contains("irreversible") && !plan.contains("log_z"), "{plan}");
+    ends_with(&cluster, 0, &["apply", "-f", &path, "--yes"]).await?;
+    wait_for(&waiting, 1).await?;
+    ends_with(&cluster, 0, &["diff", "-f", &path]).await.map(drop)
+}

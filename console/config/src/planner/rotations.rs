@@ -1,6 +1,11 @@
 //! Plans the changes to the rotation rules.
 
-use super::{DesiredState, full_name, tables::follows_rule};
+use super::{
+    DesiredState,
+    confirmations::{Confirmations, Retention},
+    full_name,
+    tables::follows_rule,
+};
 use crate::{
     rotation::{RotationSpec, Rotations},
     step::{Step, StepAction, StepKind},
@@ -56,19 +61,19 @@ pub(super) fn plan(
         }
         let [old, new] = [before, after].map(|rule| rule.map(ToString::to_string));
         let step = Step::new(StepKind::Rule, name, old, new);
-        steps.push(match after.and_then(|rule| rule.drop_after) {
-            Some(_) => step.destroying(DELETES_ROWS),
-            None => step,
-        });
+        let [old, new] = [before, after].map(|rule| rule.and_then(Retention::of));
+        let deletes_more = new.is_some_and(|new| !old.is_some_and(|old| old.allows(new)));
+        steps.push(if deletes_more { step.destroying(DELETES_ROWS) } else { step });
     }
 
-    // A table can come under a wildcard's rule without a change of that rule, by losing its own.
-    let earlier: HashMap<_, _> =
-        rotated_tables(&now, catalog).map(|(table, rule)| (table.id, rule)).collect();
+    let confirmed = Confirmations::of(catalog);
+    let earlier: HashMap<_, _> = rotated_tables(&now, catalog)
+        .filter(|(table, rule)| confirmed.covers(table, rule))
+        .map(|(table, rule)| (table.id, rule))
+        .collect();
     for (table, rule) in rotated_tables(&then, &planned) {
         let before = earlier.get(&table.id).copied();
-        let has_own_rule = then.get(&table.database, &table.name).is_some();
-        if rule.drop_after.is_some() && before != Some(rule) && !has_own_rule {
+        if !confirmed.covers(table, rule) {
             let name = format!("{} rotation", full_name(&table.database, &table.name));
             steps.retain(|it| it.name != name);
             let step = Step::new(

@@ -97,18 +97,7 @@ pub const RULES: &[Rule] = &[
         limit: 0,
         unit: "",
         for_s: 30,
-        look: |facts, _| {
-            let broken = |one: &ServerFacts| {
-                let state = one.replication.as_ref();
-                let stands = !one.primary && !state.is_some_and(|state| state.runs);
-                let error =
-                    state.map_or("replication is not configured", |state| state.error.as_str());
-                stands.then(|| Signal::new(one.name(), error))
-            };
-            let text = "a semisynchronous replica outside the shard blocks failover";
-            let blocked = facts.primaries_with_outsiders().map(|it| Signal::new(it.name(), text));
-            facts.reachable_servers().filter_map(broken).chain(blocked).collect()
-        },
+        look: |facts, _| signals::broken_replicas(facts),
     },
     Rule {
         id: "replica_behind",
@@ -428,14 +417,21 @@ pub const RULES: &[Rule] = &[
         limit: 60,
         unit: "min",
         for_s: 0,
-        look: |facts, limit| {
-            let recent = facts
-                .dropped_tables
-                .iter()
-                .filter(|(_, at)| facts.now_unix_s.saturating_sub(*at) / 60 < limit);
-            let names = Vec::from_iter(recent.map(|(name, _)| name.as_str())).join(", ");
-            Vec::from_iter((!names.is_empty()).then(|| Signal::new("recycle bin", names)))
-        },
+        look: signals::dropped_tables,
+    },
+    Rule {
+        id: "rotation_unconfirmed",
+        level: Medium,
+        title: LocalizedText("Expired rows wait for confirmation", "过期数据等待确认后删除"),
+        advice: LocalizedText(
+            "To delete them, run shardline apply; to keep them, change the rule or the table's name",
+            "如需删除，请运行 shardline apply；如需保留，请修改轮转规则或表名",
+        ),
+        page: "databases",
+        limit: 0,
+        unit: "",
+        for_s: 30,
+        look: |facts, _| signals::unconfirmed_rotations(facts),
     },
     Rule {
         id: "sql_audit_failing",

@@ -58,6 +58,8 @@ pub struct Facts {
     pub audit_problems: Vec<(String, String)>,
     /// The tables in the recycle bin, each with the Unix second at which it got there.
     pub dropped_tables: Vec<(String, u64)>,
+    /// The tables whose expired rows are kept until an operator confirms their rotation rule.
+    pub unconfirmed_rotations: Vec<String>,
     /// Restarts and changes of primary since the previous check for alarms.
     pub events: crate::signal::Events,
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_config::{
     ShardsSpec, bootstrap as sow,
-    planner::{self, full_name},
+    planner::{self, DesiredState, confirmations::Confirmations, full_name},
     seed,
     step::{Step, StepAction, StepKind},
 };
@@ -171,9 +171,8 @@ impl Configuring {
                 planner::shared(&catalog, &wish).change(&catalog)
             }
             StepKind::Rule => {
-                let rules = planner::rules(&catalog, &wish).map_err(OperationError::usage)?;
-                self.control.propose(Change::SetRules(rules)).await?;
-                planner::rotations(&catalog, &wish).change(&catalog)
+                self.set_rules(&catalog, &wish).await?;
+                None
             }
             StepKind::User => Some(user_change(wanted, &catalog, step)?),
             StepKind::Database => {
@@ -196,6 +195,45 @@ impl Configuring {
             self.control.propose(change).await?;
         }
         Ok(Vec::new())
+    }
+
+    /// Stores the sharding and rotation rules, and confirms them for the tables of the `reviewed` catalog.
+    async fn set_rules(
+        &self,
+        reviewed: &Catalog,
+        wish: &DesiredState<'_>,
+    ) -> Result<(), OperationError> {
+        let rules = planner::rules(reviewed, wish).map_err(OperationError::usage)?;
+        let rotations = planner::rotations(reviewed, wish);
+        let planned = Catalog { rules: rules.clone(), ..reviewed.clone() };
+        self.propose_latest(|catalog| Confirmations::freeze(catalog, &rotations)).await?;
+        for change in [Change::SetRules(rules)].into_iter().chain(rotations.change(reviewed)) {
+            self.control.propose(change).await?;
+        }
+        self.propose_latest(|catalog| {
+            let mut confirmed = Confirmations::of(catalog);
+            for (table, rule) in planner::rotated_tables(&rotations, &planned) {
+                confirmed.add(table, rule);
+            }
+            confirmed.change(catalog).filter(|_| rotations.deletes_rows())
+        })
+        .await
+    }
+
+    /// Proposes a change of a record that rotation writes too, and once more if it has just done so.
+    async fn propose_latest(
+        &self,
+        change: impl Fn(&Catalog) -> Option<Change>,
+    ) -> Result<(), OperationError> {
+        let mut result = Ok(());
+        for _ in 0..2 {
+            let Some(change) = change(&self.control.catalog()) else { return Ok(()) };
+            result = self.control.propose(change).await.map(drop);
+            if result.is_ok() {
+                break;
+            }
+        }
+        result
     }
 
     /// Applies a step that copies or moves rows.

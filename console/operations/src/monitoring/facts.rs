@@ -11,7 +11,7 @@ use shardline_admin::{
     server::{Server, number, place},
 };
 use shardline_base::unix_s;
-use shardline_config::SharedSettings;
+use shardline_config::{SharedSettings, planner::confirmations::unconfirmed_tables};
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
 use shardline_monitor::inspection::{
@@ -378,6 +378,9 @@ fn of_catalog(facts: &mut Facts, catalog: &Catalog) {
     facts.dropped_tables = dropped
         .map(|it| (format!("{}.{}", it.table.database, it.table.name), it.since_unix_s))
         .collect();
+    let waiting = unconfirmed_tables(catalog);
+    facts.unconfirmed_rotations =
+        waiting.iter().map(|it| format!("{}.{}", it.database, it.name)).collect();
     facts.failover = catalog.supervision.policy.name().to_owned();
 }
 

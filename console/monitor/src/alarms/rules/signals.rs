@@ -1,4 +1,4 @@
-//! Builds the signals of the rules that compare a value with their threshold.
+//! Builds the signals of the alarm rules.
 
 use crate::{
     inspection::{Facts, facts::ServerFacts},
@@ -56,4 +56,32 @@ pub(super) fn expiring_certificates(facts: &Facts, limit: u64) -> Vec<Signal> {
         (days <= limit).then(|| Signal::new(&one.name, format!("days = {days}")))
     });
     ends.collect()
+}
+
+/// The replicas that do not replicate, and the primaries with a replica outside their shard.
+pub(super) fn broken_replicas(facts: &Facts) -> Vec<Signal> {
+    let broken = |one: &ServerFacts| {
+        let state = one.replication.as_ref();
+        let stands = !one.primary && !state.is_some_and(|state| state.runs);
+        let error = state.map_or("replication is not configured", |state| state.error.as_str());
+        stands.then(|| Signal::new(one.name(), error))
+    };
+    let text = "a semisynchronous replica outside the shard blocks failover";
+    let blocked = facts.primaries_with_outsiders().map(|it| Signal::new(it.name(), text));
+    facts.reachable_servers().filter_map(broken).chain(blocked).collect()
+}
+
+/// The tables that were dropped or truncated within the last `limit` minutes.
+pub(super) fn dropped_tables(facts: &Facts, limit: u64) -> Vec<Signal> {
+    let recent = facts
+        .dropped_tables
+        .iter()
+        .filter(|(_, at)| facts.now_unix_s.saturating_sub(*at) / 60 < limit);
+    let names = Vec::from_iter(recent.map(|(name, _)| name.as_str())).join(", ");
+    Vec::from_iter((!names.is_empty()).then(|| Signal::new("recycle bin", names)))
+}
+
+pub(super) fn unconfirmed_rotations(facts: &Facts) -> Vec<Signal> {
+    let text = "it has rows older than drop_after, and came under its rule without a review";
+    facts.unconfirmed_rotations.iter().map(|table| Signal::new(table, text)).collect()
 }
