@@ -145,6 +145,24 @@ impl ReplicatedCluster {
         Ok(())
     }
 
+    /// Waits until the supervisor has probed the first shard's primary several more times.
+    pub async fn wait_for_probes(&mut self) -> Result<()> {
+        let primary = self.primary(0).await?;
+        let options = self.server(0, primary).options();
+        let count = async || -> Result<u64> {
+            let query = "SHOW GLOBAL STATUS WHERE variable_name IN \
+                         ('Com_show_replica_status', 'Com_show_slave_status')";
+            let rows = sql::rows(&mut sql::connect(options.clone()).await?, query).await?;
+            Ok(rows.first().context("no counter")?[1].parse()?)
+        };
+        let before = count().await?;
+        wait::until("some probes", HANG, || async {
+            ensure!(count().await? >= before + 8);
+            Ok(())
+        })
+        .await
+    }
+
     /// Waits until a shard's servers have equal checksums of `tables`, and returns those.
     pub async fn checksums(&mut self, shard: usize, tables: &str) -> Result<Vec<Vec<String>>> {
         let servers = self.servers(shard);

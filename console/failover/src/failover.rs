@@ -7,7 +7,6 @@ use crate::{
     candidates::{Candidate, choose},
     claim::{Claim, Premise},
     differing::{self, differs},
-    probe::ServerStatus,
     record::Promotion,
     sequences,
     watch::ShardWatcher,
@@ -72,11 +71,6 @@ impl ShardWatcher {
         let premise = Premise::new(shard, Some(since));
         let applied = join_all(counted.iter().map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
-            let restarts = |status: &ServerStatus| status.trace.as_ref().map(|it| it.restarts);
-            if restarts(&claim.status().await?) != self.last_status(replica).and_then(restarts) {
-                // The next probe shows whether it has skipped anything.
-                return Err(refused("a replica was restarted concurrently"));
-            }
             claim.drain().await?;
             let candidate = Candidate { name: place(replica), status: claim.status().await? };
             Ok::<_, SupervisorError>((candidate, claim))

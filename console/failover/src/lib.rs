@@ -28,6 +28,7 @@ mod applier_settings;
 pub mod claim;
 mod commands;
 mod generation;
+mod interventions;
 mod log_events;
 pub mod member;
 mod outage;

@@ -39,7 +39,7 @@ const WAIT_MIN_MS: u64 = 3_600_000;
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
      ('Rpl_semi_sync_master_wait_sessions', 'Rpl_semi_sync_master_clients', \
      'Rpl_semi_sync_master_no_times', 'Rpl_semi_sync_slave_status', 'Com_start_slave', \
-     'Com_change_master', 'Com_reset', 'Binlog_snapshot_file', 'Binlog_snapshot_position')";
+     'Com_change_master', 'Com_change_replication_source', 'Com_reset', 'Binlog_snapshot_file', 'Binlog_snapshot_position')";
 const REPLICATION: &str = "SHOW SLAVE STATUS";
 
 /// A failed operation on a server.
@@ -399,7 +399,6 @@ fn status_of(
     let trace = || {
         let file = named("binlog_snapshot_file").filter(|_| dialect == Dialect::Mariadb)?.clone();
         Some(ApplierTrace {
-            restarts: counter("com_start_slave")? + counter("com_change_master")?,
             resets: counter("com_reset")?,
             end: shardline_binlog::Position { file, offset: counter("binlog_snapshot_position")? },
         })
@@ -411,6 +410,14 @@ fn status_of(
         writer: GtidOrigin::parse(&state.take::<String, _>(0)?)?,
         instance,
         trace: trace(),
+        restarts: match dialect {
+            Dialect::Mariadb => ["com_start_slave", "com_change_master"],
+            Dialect::Mysql => ["com_change_replication_source", "com_reset"],
+        }
+        .into_iter()
+        .filter_map(counter)
+        .sum(),
+        was_restarted_by_hand: false,
         skips: Skips::None,
         durable_relay_log: state.take::<u8, _>(9)? != 0,
         has_waiting_commit: counter("rpl_semi_sync_master_wait_sessions").unwrap_or(0) > 0,

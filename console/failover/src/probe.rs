@@ -91,6 +91,10 @@ pub struct ServerStatus {
     pub replication: Option<Replication>,
     /// `None` on MySQL, which skips a transaction only by logging its GTID.
     pub trace: Option<crate::skipped::ApplierTrace>,
+    /// The number of statements so far that can discard the relay log.
+    pub restarts: u64,
+    /// Whether one of them has run since the supervisor's last probe, and was not its own.
+    pub was_restarted_by_hand: bool,
     /// What a supervisor's earlier probes of this replica have shown.
     pub skips: Skips,
 }

@@ -6,6 +6,7 @@ use crate::{
     claim::{Claim, Premise},
     data_marks,
     group::{Command, FailoverLimits, GroupState},
+    interventions::Interventions,
     member::Member,
     probe::{ProbeOutcome, ServerProbe, ServerStatus, ShardProbe},
     provision::needs_copy,
@@ -16,6 +17,7 @@ use crate::{
     skipped::SkipWatch,
 };
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use shardline_admin::server::place;
 use shardline_base::Shutdown;
 use shardline_model::{
@@ -45,6 +47,7 @@ pub(super) struct ShardWatcher {
     /// The shard's servers, primary first.
     members: Vec<Member>,
     last: Option<ShardProbe>,
+    interventions: Mutex<Interventions>,
     rebuilds: Rebuilds,
     rollover: RolloverWatch,
     /// The replicas that the last step has found in need of a rebuild.
@@ -75,6 +78,7 @@ impl ShardWatcher {
             group,
             members: Vec::new(),
             last: None,
+            interventions: Mutex::default(),
             rebuilds: Rebuilds::default(),
             rollover: RolloverWatch::default(),
             unusable_replicas: 0,
@@ -108,6 +112,8 @@ impl ShardWatcher {
 
     /// Probes without acting, so that this process is ready to become the leader.
     async fn observe(&mut self) {
+        // The leader's restarts would look like an operator's.
+        self.interventions = Mutex::default();
         let catalog = self.supervisor.catalog();
         let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
         let mut look = self.look(&catalog, &shard).await;
@@ -131,6 +137,7 @@ impl ShardWatcher {
             }
             return;
         }
+        self.interventions.get_mut().mark(&mut look);
         let policy = policy.unwrap_or(catalog.supervision.policy);
         let handover = catalog.handovers.get(&self.shard).copied();
         let commands = self.group.step(Instant::now(), &look, handover, policy);
@@ -236,7 +243,8 @@ impl ShardWatcher {
     ) -> Result<Claim, SupervisorError> {
         let mut claim = self.supervisor.claim(server, premise).await?;
         let now = claim.status().await?;
-        match self.last_status(server).is_some_and(|seen| seen.has_same_role(&now)) {
+        let has_same_role = self.last_status(server).is_some_and(|seen| seen.has_same_role(&now));
+        match has_same_role && self.interventions.lock().claim(&place(server), &now) {
             true => Ok(claim),
             false => Err(SupervisorError::Moved(format!(
                 "the role of {} changed concurrently",
@@ -245,7 +253,7 @@ impl ShardWatcher {
         }
     }
 
-    pub(super) fn last_status(&self, server: &ServerAddress) -> Option<&ServerStatus> {
+    fn last_status(&self, server: &ServerAddress) -> Option<&ServerStatus> {
         let mut all = self.last.iter().flat_map(|look| look.replicas.iter().chain([&look.primary]));
         all.find(|seen| seen.address == *server).and_then(ServerProbe::status)
     }

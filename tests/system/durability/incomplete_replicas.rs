@@ -50,6 +50,7 @@ mod slow {
             sql::run(replica, &[set_delay(3_600)]).await?;
         }
         group.cluster.proxies[0].process.thaw()?;
+        group.wait_for_probes().await?;
         write(&group, "b").await?;
         let (_, before) = group.journal_after(0).await?;
         group.server(0, 0).kill().await?;
@@ -58,6 +59,36 @@ mod slow {
         for replica in &mut replicas {
             sql::run(replica, &[set_delay(0)]).await?;
         }
+        group.wait_journal(before, "may lack acknowledged commits").await?;
+        expect_rows(&mut group, "a,b").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicas_that_receive_and_discard_a_commit_between_probes_are_not_promoted()
+    -> Result<()> {
+        let mut group = start(&[]).await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+        group.checksums(0, "d.t").await?;
+        group.wait_for_probes().await?;
+        let (_, before) = group.journal_after(0).await?;
+        let mut replicas =
+            [group.server(0, 1).connect().await?, group.server(0, 2).connect().await?];
+
+        group.cluster.proxies[0].process.freeze()?;
+        for replica in &mut replicas {
+            sql::run(replica, &["STOP REPLICA SQL_THREAD"]).await?;
+        }
+        sql::run(&mut group.server(0, 0).connect().await?, &["INSERT INTO d.t VALUES ('b')"])
+            .await?;
+        group.server(0, 0).kill().await?;
+        let discard =
+            if is_mysql() { "CHANGE REPLICATION SOURCE TO SOURCE_DELAY = 0" } else { "DO 0" };
+        for replica in &mut replicas {
+            sql::run(replica, &["STOP REPLICA", discard, "START REPLICA"]).await?;
+        }
+        group.cluster.proxies[0].process.thaw()?;
+
         group.wait_journal(before, "may lack acknowledged commits").await?;
         expect_rows(&mut group, "a,b").await
     }

@@ -419,6 +419,7 @@ async fn start_delayed() -> Result<ReplicatedCluster> {
     sql::run(&mut group.server(0, 1).connect().await?, &["STOP REPLICA", delay, "START REPLICA"])
         .await?;
     group.cluster.proxies[0].process.thaw()?;
+    group.wait_for_probes().await?;
     Ok(group)
 }
 

@@ -2,23 +2,9 @@
 
 use crate::durability::lost_primary::{expect_rows, start, write};
 use anyhow::{Result, ensure};
-use mysql_async::Conn;
-use shardline_tests::{groups::ReplicatedCluster, sql, timing::HANG, wait};
+use shardline_tests::{groups::ReplicatedCluster, sql, timing::HANG};
 
 const BY_COUNTER: [&str; 2] = ["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"];
-
-/// Waits until the supervisor has probed a replica several times.
-async fn wait_for_probes(replica: &mut Conn) -> Result<()> {
-    let probes = "SELECT variable_value FROM information_schema.global_status \
-                  WHERE variable_name = 'Com_show_slave_status'";
-    let before: u64 = sql::value(replica, probes).await?.parse()?;
-    wait::until("some probes", HANG, || async {
-        let now = sql::value(&mut sql::connect(replica.opts().clone()).await?, probes).await?;
-        ensure!(now.parse::<u64>()? >= before + 8);
-        Ok(())
-    })
-    .await
-}
 
 /// Stops the supervisor and the first replica, and commits `change` on the primary. Then runs `skip` on
 /// the replica, with `POSITION` as the primary's, until the replica has passed the change.
@@ -27,7 +13,7 @@ async fn skip(group: &mut ReplicatedCluster, change: &[&str], skip: &[&str]) -> 
     group.checksums(0, "d.t").await?;
     let (mut primary, mut replica) =
         (group.server(0, 0).connect().await?, group.server(0, 1).connect().await?);
-    wait_for_probes(&mut replica).await?;
+    group.wait_for_probes().await?;
 
     group.cluster.proxies[0].process.freeze()?;
     sql::run(&mut replica, &["STOP SLAVE"]).await?;
@@ -98,7 +84,7 @@ mod slow {
         let logged = "SELECT @@gtid_binlog_pos = @@gtid_slave_pos";
         ensure!(sql::value(&mut group.server(0, 1).connect().await?, logged).await? == "0");
         group.cluster.proxies[0].process.thaw()?;
-        wait_for_probes(&mut group.server(0, 1).connect().await?).await?;
+        group.wait_for_probes().await?;
         write(&group, "b").await?;
         expect_rows(&mut group, "a,b").await?;
 

@@ -163,13 +163,14 @@ impl HistoryTracker {
         let lacks_changes = status.is_filtered() || status.skips == Skips::Found;
         let has_lost_data = server.shortfall(status).is_some() || lacks_changes;
         let is_receiving = status.replication.as_ref().is_some_and(|one| one.receiving);
-        // An operator's CHANGE MASTER between two probes shows only in this way.
+        // A supervisor that was not leading sees an operator's CHANGE MASTER only in this way.
         let has_less = !status.has_unread_relay_log() && {
             let before = std::mem::replace(&mut progress.received, status.received());
             !progress.received.contains(&before)
         };
         let has_lost_relay_log = !status.has_source(primary)
             || has_less
+            || status.was_restarted_by_hand
             || (has_restarted && !status.durable_relay_log)
             || (is_receiving && (has_restarted || progress.had_unread_relay_log));
         if has_lost_data || has_lost_relay_log || status.skips == Skips::Suspected {

@@ -6,8 +6,6 @@ use shardline_binlog::Position;
 /// What a probe shows of the statements that control replication, and of the binary log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplierTrace {
-    /// The number of `START SLAVE` and `CHANGE MASTER` statements.
-    pub(crate) restarts: u64,
     /// The number of `RESET` statements. A rebuild runs two: for replication and for the binary log.
     pub(crate) resets: u64,
     /// The end of the binary log. It is read after the GTIDs.
@@ -46,11 +44,11 @@ impl RestartWatch {
 
     /// Processes a probe, and returns where to search, if anywhere.
     pub(super) fn observe(&mut self, status: &ServerStatus) -> Option<Checkpoint> {
-        let now = status.trace.as_ref()?;
-        let last = self.last.replace(status.clone())?.trace?;
+        status.trace.as_ref()?;
+        let last = self.last.replace(status.clone())?;
         // The position of a stopped replica can be set.
         let is_applying = status.replication.as_ref().is_some_and(|it| it.applying);
-        let is_restarted = last.restarts != now.restarts || !is_applying;
+        let is_restarted = last.restarts != status.restarts || !is_applying;
         let unconfirmed = self.unconfirmed.take();
         if std::mem::replace(&mut self.was_restarted, is_restarted)
             || is_restarted
@@ -62,7 +60,7 @@ impl RestartWatch {
         // An idle replica has passed the empty transactions too, which it does not log.
         let received = status.received();
         let passed = if status.has_passed(&received) { received } else { status.history.clone() };
-        let current = Checkpoint { passed, position: last.end };
+        let current = Checkpoint { passed, position: last.trace?.end };
         self.checkpoint = unconfirmed.or(self.checkpoint.take()).or_else(|| Some(current.clone()));
         self.unconfirmed = Some(current);
         None
@@ -90,7 +88,8 @@ mod tests {
         let mut searched_from = |(restarts, offset, succeeds): (u64, u64, bool)| {
             let position = Position { file: "binlog.000001".to_owned(), offset };
             let from = watch.observe(&ServerStatus {
-                trace: Some(ApplierTrace { restarts, resets: 0, end: position.clone() }),
+                restarts,
+                trace: Some(ApplierTrace { resets: 0, end: position.clone() }),
                 replication: Some(Replication { applying: true, ..Replication::default() }),
                 ..ServerStatus::default()
             })?;
