@@ -8,6 +8,14 @@ pub fn format_utc(unix_s: u64) -> String {
     at.unwrap_or(Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%SZ").to_string()
 }
 
+/// Formats Unix milliseconds like [`format_utc`], with a fraction unless that is zero.
+pub fn format_utc_ms(unix_ms: u64) -> String {
+    match (format_utc(unix_ms / 1_000), unix_ms % 1_000) {
+        (text, 0) => text,
+        (text, ms) => text.replace('Z', &format!(".{ms:03}Z")),
+    }
+}
+
 /// Parses `2026-11-21 00:00:05` or `2026-11-21T00:00:05.250Z`, both UTC, to Unix milliseconds.
 pub fn parse_ms(text: &str) -> Option<u64> {
     let (date, time) = text.trim().trim_end_matches('Z').split_once([' ', 'T'])?;
@@ -34,7 +42,9 @@ mod tests {
             ("2026-11-21 00:00:00Z", 1_795_219_200),
         ] {
             assert_eq!(format_utc(at), text);
+            assert_eq!(format_utc_ms(at * 1_000), text);
             assert_eq!(parse_ms(text), Some(at * 1_000));
+            assert_eq!(parse_ms(&format_utc_ms(at * 1_000 + 70)), Some(at * 1_000 + 70));
         }
         assert_eq!(parse_ms("2026-2-3 4:5:6"), Some(1_770_091_506_000));
         assert_eq!(parse_ms("2026-02-30 00:00:00"), None);

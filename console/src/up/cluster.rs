@@ -12,7 +12,7 @@ use mysql_async::{Opts, OptsBuilder, prelude::Queryable};
 use shardline_admin::{
     exit::{ExitReason, Failure},
     server::Server,
-    time::format_utc,
+    time::format_utc_ms,
 };
 use shardline_api::server::Readiness;
 use shardline_backend::config::BackendAccount;
@@ -200,7 +200,7 @@ impl Cluster {
             self.programs.server.display(),
             run.shards.join(" "),
             match (&self.past, resumed) {
-                (Some(past), _) => format!("restored to {}", format_utc(past.at_ms() / 1_000)),
+                (Some(past), _) => format!("restored to {}", format_utc_ms(past.at_ms())),
                 (None, true) => "resumed".to_owned(),
                 (None, false) => "new cluster".to_owned(),
             },

@@ -14,14 +14,20 @@ async fn recovery_continues_from_its_point_to_the_requested_time() -> Result<()>
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY, logged_s INT) SHARD BY HASH (id)",
+        "CREATE TABLE d.dated (id INT PRIMARY KEY, sent_s INT) SHARD BY HASH (id)",
     ];
     sql::run(&mut client, &setup).await?;
     json(&cluster, &["backup", "archive", "set"]).await?;
     let archive = cluster.dir().join("backups/archive");
     wait_until_archived(&archive).await?;
 
-    let target_s = unix_s() + 2;
+    let (target_s, mut dated) = (unix_s() + 2, cluster.connect().await?);
     for id in (0..1_000_000).take_while(|_| unix_s() <= target_s) {
+        // Another session's commits are logged as tomorrow's, and then as yesterday's.
+        let now_s = unix_s();
+        let shown_s = if now_s < target_s { now_s + 86_400 } else { now_s - 86_400 };
+        let insert = format!("INSERT INTO d.dated VALUES ({id}, {now_s})");
+        sql::run(&mut dated, &[format!("SET timestamp = {shown_s}"), insert]).await?;
         sql::run(&mut client, &[format!("INSERT INTO d.t VALUES ({id}, UNIX_TIMESTAMP())")])
             .await?;
     }
@@ -34,5 +40,8 @@ async fn recovery_continues_from_its_point_to_the_requested_time() -> Result<()>
     let found =
         sql::rows(&mut recovered.connect().await?, "SELECT COUNT(*), MAX(id) FROM d.t").await?;
     ensure!(found == expected, "{found:?} instead of {expected:?}");
+    let latest =
+        sql::value(&mut recovered.connect().await?, "SELECT MAX(sent_s) FROM d.dated").await?;
+    ensure!(latest.parse::<u64>()? < target_s, "{latest}");
     Ok(())
 }

@@ -6,7 +6,7 @@ use super::{
     follow::Follower,
     inventory,
     mirror::ArchiveMirror,
-    points::{PointRecorder, now_ms},
+    points::{PointRecorder, now_ms, until_next_sample},
     retention::purge_before,
 };
 use crate::logical::worker_pool::WorkerPool;
@@ -26,8 +26,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Interval between recovery points.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
 const CLEAN_PAUSE: Duration = Duration::from_secs(3_600);
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
@@ -129,7 +127,7 @@ impl Archiver {
         let scheduler = self.dumps();
         let followed = scheduler.followers.clone();
         let dumps = tokio::spawn(scheduler.run(stop.clone()));
-        while stop.or(tokio::time::sleep(LOOK_PAUSE)).await.is_some() {
+        while stop.or(tokio::time::sleep(until_next_sample())).await.is_some() {
             self.follow_all(&mut followers, stop);
             followed.lock().clone_from(&followers);
             let looked = match self.is_dumped(&mut dumped) {

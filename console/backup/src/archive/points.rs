@@ -25,6 +25,8 @@ use std::{
 
 /// Timeout of one sample. Writes during a sample may fall on either side of the point.
 const ASK_MAX: Duration = Duration::from_millis(500);
+/// How long before a whole second a sample begins.
+const SAMPLE_LEAD_MS: u64 = 30;
 /// How often the current catalog snapshot is read back. A damaged one is replaced.
 const VERIFY_INTERVAL_MS: u64 = 60_000;
 /// Maximum number of points waiting for their binlogs. The oldest are dropped.
@@ -94,7 +96,10 @@ impl PointRecorder {
         account: &Account,
         followers: &BTreeMap<ShardId, Arc<Follower>>,
     ) -> Result<(), OperationError> {
-        let seen = self.sample(meta, account, followers).await;
+        let mut seen = self.sample(meta, account, followers).await;
+        if matches!(&seen, Ok((Some(point), _)) if spans_whole_second(point.at_ms, now_ms())) {
+            seen = self.sample(meta, account, followers).await;
+        }
         // Earlier points may be ready even if this sample failed.
         self.record_ready(place, followers)?;
         let (point, catalog) = seen?;
@@ -250,8 +255,33 @@ impl PointRecorder {
     }
 }
 
+/// The time until the next sample, which is shortly before a whole second. A recovery to that second
+/// then hardly depends on the times that the servers have logged.
+pub(super) fn until_next_sample() -> Duration {
+    Duration::from_millis(1_000 - (now_ms() + SAMPLE_LEAD_MS) % 1_000)
+}
+
+/// Whether a recovery to a whole second could choose a sample that has transactions from that second.
+fn spans_whole_second(begun_ms: u64, ended_ms: u64) -> bool {
+    begun_ms.div_ceil(1_000) * 1_000 <= ended_ms
+}
+
 /// The current time, in Unix milliseconds.
 pub(super) fn now_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sample_is_repeated_if_a_second_begins_during_it() {
+        let samples = [(998, 1_003), (1_000, 1_002), (1_001, 1_499), (998, 999)];
+        assert_eq!(
+            samples.map(|(begun, ended)| spans_whole_second(begun, ended)),
+            [true, true, false, false]
+        );
+    }
 }

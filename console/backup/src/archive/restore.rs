@@ -78,10 +78,17 @@ impl Remainder {
         Ok(place.continuation(point)?.map(|limit| Self { until_s, limit }))
     }
 
-    fn has(&self, shard: ShardId, transaction: &LocalTransaction) -> bool {
-        let gtid = ExecutedGtids::of(transaction.gtid.clone());
-        transaction.logged_s < self.until_s
-            && self.limit.shards.get(&shard).is_some_and(|it| it.gtid.has(&gtid))
+    /// How many of the transactions after a point of `from_ms` are due. A session can set the time that
+    /// is logged, so one from outside the two points counts only if a due one follows it.
+    fn count_due(&self, shard: ShardId, from_ms: u64, behind: &[LocalTransaction]) -> usize {
+        let is_sampled = |it: &&LocalTransaction| {
+            let gtid = ExecutedGtids::of(it.gtid.clone());
+            self.limit.shards.get(&shard).is_some_and(|limit| limit.gtid.has(&gtid))
+        };
+        let possible_s = (from_ms / 1_000).saturating_sub(1)..=self.limit.at_ms / 1_000 + 1;
+        let times = behind.iter().take_while(is_sampled).map(|it| it.logged_s).zip(1..);
+        let known = times.filter(|(logged_s, _)| possible_s.contains(logged_s));
+        known.take_while(|(logged_s, _)| *logged_s < self.until_s).last().map_or(0, |it| it.1)
     }
 }
 
@@ -407,8 +414,7 @@ impl RecoveryPlan {
         for (shard, at) in &self.point.shards {
             let mut window = read_window(&self.place, &self.catalog, *shard, at)?;
             if let Some(remainder) = &self.remainder {
-                window.due =
-                    window.behind.iter().take_while(|it| remainder.has(*shard, it)).count();
+                window.due = remainder.count_due(*shard, self.point.at_ms, &window.behind);
             }
             trails.insert(*shard, window);
         }
