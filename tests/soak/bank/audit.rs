@@ -48,6 +48,12 @@ pub(crate) async fn audit(
             Fate::Refused(_) => told.refused += 1,
             Fate::Unknown(_) => told.unknown += 1,
         }
+        // No fault makes a valid statement a syntax error.
+        if let Fate::Refused(text) = &operation.fate
+            && text.contains("(1064)")
+        {
+            audit.violations.push(text.clone());
+        }
         if let Kind::Transfer(transfer) = operation.kind {
             audit.transfer(&mut client, operation, transfer, &mut told).await?;
         }
