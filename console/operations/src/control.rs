@@ -21,6 +21,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// Attempts to change a record that others write too, and the pause that each retry adds.
+const CONFLICTS_MAX: u32 = 4;
+const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+
 /// A service that starts after the operations are created, or not at all in this process.
 pub(crate) type Late<T> = Arc<OnceLock<T>>;
 
@@ -42,6 +46,24 @@ impl ControlPlane {
             ProposeError::Rejected(why) => OperationError::rejected(why),
             error => OperationError::unavailable("metadata", shardline_base::chain(error)),
         })
+    }
+
+    /// Proposes a change of a record that others write too, and computes it again if they have.
+    pub(crate) async fn propose_latest(
+        &self,
+        change: impl Fn(&Catalog) -> Option<Change>,
+    ) -> Result<(), OperationError> {
+        let mut result = Ok(());
+        for attempt in 1..=CONFLICTS_MAX {
+            let Some(change) = change(&self.catalog()) else { return Ok(()) };
+            result = self.propose(change).await.map(drop);
+            if result.is_ok() {
+                break;
+            }
+            // The catalog that it conflicts with may not have arrived yet.
+            tokio::time::sleep(CONFLICT_PAUSE * attempt).await;
+        }
+        result
     }
 
     /// Waits until every proxy has acknowledged epoch `since` or a later one.

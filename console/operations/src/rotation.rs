@@ -1,6 +1,7 @@
 //! Applies the rotation rules of `cluster.yaml`. Ranges are added and archived by ordinary rebalance
 //! jobs, and expired rows are deleted through the proxy, so that indexes and foreign keys follow.
 
+mod confirm;
 mod schedule;
 
 use crate::{Operations, PlanRequest, SCHEDULE_PAUSE, StartRequest, UntilRequest};
@@ -38,12 +39,15 @@ type Expired = HashMap<TableId, (Date, Date)>;
 impl Operations {
     /// Applies the rules until `stop`, while this process runs the cluster's schedules.
     pub async fn run_rotations(self: Arc<Self>, stop: Shutdown) {
-        let mut expired = Expired::new();
-        while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
-            if self.recovery.leads() {
-                stop.or(self.rotate_all(&mut expired)).await;
+        let rotate = async {
+            let mut expired = Expired::new();
+            while stop.or(tokio::time::sleep(SCHEDULE_PAUSE)).await.is_some() {
+                if self.recovery.leads() {
+                    stop.or(self.rotate_all(&mut expired)).await;
+                }
             }
-        }
+        };
+        tokio::join!(rotate, stop.or(self.confirm_created_tables()));
     }
 
     async fn rotate_all(&self, expired: &mut Expired) {
@@ -61,9 +65,7 @@ impl Operations {
             schedule::start(rule.every, retention_day, -i32::from(kept))
         };
         let rules = Rotations::of(&catalog);
-        if let Err(error) = self.confirm_harmless(&catalog, &rules, cutoff).await {
-            tracing::warn!(%error, "cannot record the tables that are rotated; will retry");
-        }
+        self.confirm_unexpired_tables(&catalog, &rules, cutoff).await;
         for (table, rule) in Vec::from_iter(rotated_tables(&rules, &catalog)) {
             if self.control.is_exempt_from_rotation(&catalog, table) {
                 continue;
@@ -80,33 +82,6 @@ impl Operations {
                 let table = full_name(&table.database, &table.name);
                 tracing::warn!(table, %error, "cannot rotate the table's ranges; will retry");
             }
-        }
-    }
-
-    /// Records the new tables, and confirms those others from which their rule deletes nothing now.
-    async fn confirm_harmless(
-        &self,
-        catalog: &Catalog,
-        rules: &Rotations,
-        cutoff: impl Fn(&Table, &RotationSpec) -> Option<Date>,
-    ) -> Result<(), OperationError> {
-        let mut confirmed = Confirmations::of(catalog);
-        for (table, rule) in Vec::from_iter(rotated_tables(rules, catalog)) {
-            let Some(cutoff) = cutoff(table, rule).filter(|_| !confirmed.covers(table, rule))
-            else {
-                continue;
-            };
-            let any = format!("SELECT 1 {} LIMIT 1", expired_rows(table, cutoff));
-            let has_none = async { self.connect_proxy().await?.texts(&any).await };
-            if self.control.is_exempt_from_rotation(catalog, table)
-                || has_none.await.is_ok_and(|rows| rows.is_empty())
-            {
-                confirmed.add(table, rule);
-            }
-        }
-        match confirmed.change(catalog).filter(|_| rules.deletes_rows()) {
-            Some(change) => self.control.propose(change).await.map(drop),
-            None => Ok(()),
         }
     }
 
@@ -194,10 +169,11 @@ impl Operations {
     }
 }
 
-/// The `FROM` and `WHERE` clauses for a table's rows before `cutoff`.
+/// The `FROM` and `WHERE` clauses for a table's rows before `cutoff`. A zero date is no date.
 fn expired_rows(table: &Table, cutoff: Date) -> String {
     let key = quote_identifier(&table.key_column_names().concat());
-    format!("FROM {} WHERE {key} < '{cutoff}'", quote_qualified(&table.database, &table.name))
+    let name = quote_qualified(&table.database, &table.name);
+    format!("FROM {name} WHERE {key} < '{cutoff}' AND YEAR({key}) > 0")
 }
 
 #[cfg(test)]

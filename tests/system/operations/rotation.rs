@@ -135,7 +135,15 @@ async fn expired_rows_that_come_under_a_rule_wait_for_apply() -> Result<()> {
     // Tables are rotated in name order, so the others have had their turn before this one.
     let mut client = cluster.connect().await?;
     sql::run(&mut client, &["USE d"]).await?;
+    sql::run(&mut client, &create("staged", by_day)).await?;
+    sql::run(&mut client, &["RENAME TABLE staged TO log_staged"]).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?["id"].to_string().replace('"', "");
+    sql::run(&mut client, &["DROP TABLE log_other"]).await?;
+    ends_with(&cluster, 0, &["restore", "start", &backup, "--table", "d.log_other", "--yes"])
+        .await?;
     sql::run(&mut client, &create("log_z", "")).await?;
+    sql::run(&mut client, &["SET sql_mode = ''", "INSERT INTO log_z VALUES ('0000-00-00')"])
+        .await?;
     let wait_for = async |tables: &[&str], rows: u64| {
         wait::until("the rotation", Duration::from_secs(240), async || {
             let counts = check(&cluster, "d", tables).await?;
@@ -144,9 +152,9 @@ async fn expired_rows_that_come_under_a_rule_wait_for_apply() -> Result<()> {
         })
         .await
     };
-    wait_for(&["log_z"], 1).await?;
-    let waiting = ["kept", "log_dropped", "log_older", "log_other", "log_single"];
-    ensure!(check(&cluster, "d", &waiting).await? == [2; 5]);
+    wait_for(&["log_z"], 2).await?;
+    let waiting = ["kept", "log_dropped", "log_older", "log_other", "log_single", "log_staged"];
+    ensure!(check(&cluster, "d", &waiting).await? == [2; 6]);
     wait::until("the alarms", Duration::from_secs(240), async || {
         let alarms = ends_with(&cluster, 0, &["alarm", "list"]).await?;
         ensure!(waiting.iter().all(|it| alarms.contains(&format!("d.{it} "))), "{alarms}");

@@ -34,45 +34,37 @@ impl Retention {
     }
 }
 
-/// The record's content.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct StoredConfirmations {
-    /// Tables with higher ids were created after this record was written.
-    last_table: u64,
-    /// By retention and shard key column.
-    tables: Vec<(Retention, String, BTreeSet<TableId>)>,
-}
+/// The record's content: tables, by retention and shard key column.
+pub type StoredConfirmations = Vec<(Retention, String, BTreeSet<TableId>)>;
 
 /// For each confirmed table, its retention and the column by which its rows expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Confirmations(BTreeMap<TableId, (Retention, String)>);
 
 impl Confirmations {
-    /// The recorded tables that still have a rule, and those that were created under theirs. An
-    /// earlier release has no record, and all that it deleted from is confirmed.
+    /// The recorded tables that still have a rule and their shard key. An earlier release has no
+    /// record, and all that it deleted from is confirmed.
     pub fn of(catalog: &Catalog) -> Self {
-        let (rules, stored, mut all) = (Rotations::of(catalog), stored(catalog), Self::default());
-        for (retention, column, ids) in stored.iter().flat_map(|it| &it.tables) {
-            all.0.extend(ids.iter().map(|id| (*id, (*retention, column.clone()))));
+        let (rules, record) = (Rotations::of(catalog), record(catalog));
+        let stored: Option<StoredConfirmations> =
+            record.and_then(|it| serde_json::from_str(&it.text).ok());
+        let mut recorded = BTreeMap::new();
+        for (retention, column, ids) in stored.into_iter().flatten() {
+            recorded.extend(ids.into_iter().map(|id| (id, (retention, column.clone()))));
         }
-        if !all.0.is_empty() {
-            let has_rule = |table: &Table| {
-                let entry = catalog.rule_for(&table.database, &table.name);
-                entry.and_then(|it| rules.get(&it.database, &it.table)?.drop_after).is_some()
-            };
-            let ruled =
-                BTreeSet::from_iter(catalog.tables().filter(|it| has_rule(it)).map(|it| it.id));
-            all.0.retain(|id, _| ruled.contains(id));
+
+        let mut all = Self::default();
+        for table in catalog.tables().filter(|_| !rules.0.is_empty()) {
+            let Some(terms) = recorded.remove(&table.id) else { continue };
+            let entry = catalog.rule_for(&table.database, &table.name);
+            let kept = entry.and_then(|it| rules.get(&it.database, &it.table)?.drop_after);
+            if kept.is_some() && terms.1 == key_column(table) {
+                all.0.insert(table.id, terms);
+            }
         }
-        // An undropped table has a new id too, but counts as rebuilt.
-        let is_new = |id: TableId| {
-            stored
-                .as_ref()
-                .is_none_or(|it| id.0 > it.last_table && !catalog.rebuilt.contains_key(&id))
-        };
         for (table, rule) in rotated_tables(&rules, catalog) {
-            // A longer retention replaces the confirmed one, which then needs confirmation again.
-            if is_new(table.id) || all.covers(table, rule) {
+            // A longer retention replaces the confirmed one.
+            if record.is_none() || all.covers(table, rule) {
                 all.add(table, rule);
             }
         }
@@ -98,8 +90,8 @@ impl Confirmations {
         for (id, terms) in &self.0 {
             groups.entry(terms.clone()).or_default().insert(*id);
         }
-        let tables = groups.into_iter().map(|((it, column), ids)| (it, column, ids)).collect();
-        let stored = StoredConfirmations { last_table: catalog.last_ids.table, tables };
+        let stored: StoredConfirmations =
+            groups.into_iter().map(|((it, column), ids)| (it, column, ids)).collect();
         let (old, text) = (record(catalog), serde_json::json!(stored).to_string());
         old.is_none_or(|it| *it.text != text).then(|| Change::PutRecord {
             kind: ROTATION.to_owned(),
@@ -109,8 +101,8 @@ impl Confirmations {
         })
     }
 
-    /// The change that must precede a change to the rules `then`, so that these confirm no table by
-    /// being mistaken for the rules that it was created under.
+    /// The change that must precede a change to the rules `then`, so that these are not mistaken for
+    /// the rules of an earlier release.
     pub fn freeze(catalog: &Catalog, then: &Rotations) -> Option<Change> {
         let is_needed = then.deletes_rows() || Rotations::of(catalog).deletes_rows();
         Self::of(catalog).change(catalog).filter(|_| is_needed)
@@ -124,14 +116,25 @@ pub fn unconfirmed_tables(catalog: &Catalog) -> Vec<Table> {
     waiting.map(|(table, _)| table.clone()).collect()
 }
 
-fn key_column(table: &Table) -> String {
-    table.key_column_names().concat()
+/// The tables that `CREATE TABLE` has put under a rule since `before`. If several statements have ended
+/// since then, one may have been a rename, and none is returned.
+pub fn created_tables(before: &Catalog, now: &Catalog) -> Vec<(Table, RotationSpec)> {
+    let ended = |it: &Catalog| {
+        let open = it.schema_changes.len() + it.reshards.len() + it.moves.len();
+        it.last_ids.unit_move.saturating_sub(open as u64)
+    };
+    let rules = Rotations::of(now);
+    if now.last_ids.table == before.last_ids.table || ended(now) > ended(before) + 1 {
+        return Vec::new();
+    }
+    // An undropped table has a new id too, but counts as rebuilt.
+    let is_new = |id: TableId| id.0 > before.last_ids.table && !now.rebuilt.contains_key(&id);
+    let created = rotated_tables(&rules, now).filter(|(table, _)| is_new(table.id));
+    created.map(|(table, rule)| (table.clone(), rule.clone())).collect()
 }
 
-/// A record that cannot be read confirms nothing.
-fn stored(catalog: &Catalog) -> Option<StoredConfirmations> {
-    let nothing = StoredConfirmations { last_table: u64::MAX, tables: Vec::new() };
-    record(catalog).map(|it| serde_json::from_str(&it.text).unwrap_or(nothing))
+fn key_column(table: &Table) -> String {
+    table.key_column_names().concat()
 }
 
 fn record(catalog: &Catalog) -> Option<&Record> {

@@ -206,34 +206,19 @@ impl Configuring {
         let rules = planner::rules(reviewed, wish).map_err(OperationError::usage)?;
         let rotations = planner::rotations(reviewed, wish);
         let planned = Catalog { rules: rules.clone(), ..reviewed.clone() };
-        self.propose_latest(|catalog| Confirmations::freeze(catalog, &rotations)).await?;
+        self.control.propose_latest(|catalog| Confirmations::freeze(catalog, &rotations)).await?;
         for change in [Change::SetRules(rules)].into_iter().chain(rotations.change(reviewed)) {
             self.control.propose(change).await?;
         }
-        self.propose_latest(|catalog| {
-            let mut confirmed = Confirmations::of(catalog);
-            for (table, rule) in planner::rotated_tables(&rotations, &planned) {
-                confirmed.add(table, rule);
-            }
-            confirmed.change(catalog).filter(|_| rotations.deletes_rows())
-        })
-        .await
-    }
-
-    /// Proposes a change of a record that rotation writes too, and once more if it has just done so.
-    async fn propose_latest(
-        &self,
-        change: impl Fn(&Catalog) -> Option<Change>,
-    ) -> Result<(), OperationError> {
-        let mut result = Ok(());
-        for _ in 0..2 {
-            let Some(change) = change(&self.control.catalog()) else { return Ok(()) };
-            result = self.control.propose(change).await.map(drop);
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+        self.control
+            .propose_latest(|catalog| {
+                let mut confirmed = Confirmations::of(catalog);
+                for (table, rule) in planner::rotated_tables(&rotations, &planned) {
+                    confirmed.add(table, rule);
+                }
+                confirmed.change(catalog).filter(|_| rotations.deletes_rows())
+            })
+            .await
     }
 
     /// Applies a step that copies or moves rows.

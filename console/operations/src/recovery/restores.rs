@@ -126,6 +126,16 @@ impl TaskRecord for RestoreView {
 }
 
 impl Recovery {
+    /// Whether a restore that was running in `catalog` is still running, or has ended by itself.
+    pub(crate) async fn is_restoring(&self, catalog: &Catalog) -> bool {
+        let was_running = |id: &str| {
+            let record = catalog.records.get(RestoreView::KIND).and_then(|all| all.get(id));
+            let view = record.and_then(|it| serde_json::from_str::<RestoreView>(&it.text).ok());
+            view.is_some_and(|it| it.state == RUNNING)
+        };
+        self.restores().await.iter().any(|it| it.state != INTERRUPTED && was_running(&it.id))
+    }
+
     /// Lists restores, newest first.
     pub async fn restores(&self) -> Vec<RestoreView> {
         let mut all: Vec<RestoreView> = self.task_records();

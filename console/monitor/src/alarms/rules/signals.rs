@@ -82,6 +82,6 @@ pub(super) fn dropped_tables(facts: &Facts, limit: u64) -> Vec<Signal> {
 }
 
 pub(super) fn unconfirmed_rotations(facts: &Facts) -> Vec<Signal> {
-    let text = "it has rows older than drop_after, and came under its rule without a review";
+    let text = "it came under a rule with drop_after without a review";
     facts.unconfirmed_rotations.iter().map(|table| Signal::new(table, text)).collect()
 }
