@@ -112,14 +112,15 @@ impl ShardWatcher {
 
     /// Probes without acting, so that this process is ready to become the leader.
     async fn observe(&mut self) {
-        // The leader's restarts would look like an operator's.
-        self.interventions = Mutex::default();
         let catalog = self.supervisor.catalog();
         let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
         let mut look = self.look(&catalog, &shard).await;
         if data_marks::check(&catalog, shard.id, &mut self.members, &mut look).await.is_none() {
+            // The leader's restarts would look like an operator's, so none counts.
+            Interventions::default().mark(&mut look);
             self.group.remember(Instant::now(), &look);
         }
+        self.interventions = Mutex::default();
     }
 
     /// Probes once and executes the resulting commands. `policy` overrides the catalog's.
