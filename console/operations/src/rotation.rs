@@ -169,11 +169,13 @@ impl Operations {
     }
 }
 
-/// The `FROM` and `WHERE` clauses for a table's rows before `cutoff`. A zero date is no date.
+/// The `FROM` and `WHERE` clauses for a table's rows before `cutoff`. A date with a zero part has no age.
 fn expired_rows(table: &Table, cutoff: Date) -> String {
     let key = quote_identifier(&table.key_column_names().concat());
     let name = quote_qualified(&table.database, &table.name);
-    format!("FROM {name} WHERE {key} < '{cutoff}' AND YEAR({key}) > 0")
+    format!(
+        "FROM {name} WHERE {key} < '{cutoff}' AND YEAR({key}) * MONTH({key}) * DAYOFMONTH({key}) > 0"
+    )
 }
 
 #[cfg(test)]

@@ -142,8 +142,11 @@ async fn expired_rows_that_come_under_a_rule_wait_for_apply() -> Result<()> {
     ends_with(&cluster, 0, &["restore", "start", &backup, "--table", "d.log_other", "--yes"])
         .await?;
     sql::run(&mut client, &create("log_z", "")).await?;
-    sql::run(&mut client, &["SET sql_mode = ''", "INSERT INTO log_z VALUES ('0000-00-00')"])
-        .await?;
+    sql::run(
+        &mut client,
+        &["SET sql_mode = ''", "INSERT INTO log_z VALUES ('0000-00-00'), ('2001-01-00')"],
+    )
+    .await?;
     let wait_for = async |tables: &[&str], rows: u64| {
         wait::until("the rotation", Duration::from_secs(240), async || {
             let counts = check(&cluster, "d", tables).await?;
@@ -152,7 +155,7 @@ async fn expired_rows_that_come_under_a_rule_wait_for_apply() -> Result<()> {
         })
         .await
     };
-    wait_for(&["log_z"], 2).await?;
+    wait_for(&["log_z"], 3).await?;
     let waiting = ["kept", "log_dropped", "log_older", "log_other", "log_single", "log_staged"];
     ensure!(check(&cluster, "d", &waiting).await? == [2; 6]);
     wait::until("the alarms", Duration::from_secs(240), async || {
