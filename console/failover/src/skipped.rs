@@ -23,11 +23,17 @@ use shardline_mysql::{
     connection::{Connection, Error},
     stream::BinlogStream,
 };
-use std::{ops::ControlFlow, time::Duration};
+use std::{
+    ops::ControlFlow,
+    time::{Duration, Instant},
+};
 use tokio::{task::JoinSet, time::timeout};
 
 /// Timeout of one search in the primary's binary log, which begins at the start of a file.
 const LOOKUP_MAX: Duration = Duration::from_secs(300);
+
+/// After this long without a probe, a log that was reset may be that of a rebuilt replica.
+const UNSEEN_REBUILD_MIN: Duration = Duration::from_secs(5);
 
 /// What the probes of one replica have shown so far.
 #[derive(Debug, Default)]
@@ -38,6 +44,7 @@ pub(super) struct SkipWatch {
     /// The search for the first of them, which may outlast a probe.
     lookup: JoinSet<Option<bool>>,
     has_skipped: bool,
+    probed_at: Option<Instant>,
 }
 
 impl SkipWatch {
@@ -62,7 +69,12 @@ impl Member {
     pub(super) async fn find_gaps(&mut self, status: &ServerStatus) {
         if self.skips.restarts.is_other_log(status) {
             self.skips = SkipWatch::default();
+        } else if self.skips.restarts.is_log_reset(status) {
+            let has_skipped =
+                self.skips.probed_at.is_some_and(|at| at.elapsed() < UNSEEN_REBUILD_MIN);
+            self.skips = SkipWatch { has_skipped, ..SkipWatch::default() };
         }
+        self.skips.probed_at = Some(Instant::now());
         let Some(from) = self.skips.restarts.observe(status) else { return };
         let mut found = self.search_log(from.clone()).await;
         if matches!(found, Ok((Some(_), ref end)) if end.position == from.position)

@@ -213,8 +213,9 @@ impl ShardWatcher {
         let record = GroupRecord::stored(catalog, shard.id);
         for member in &mut self.members {
             let known = record.servers.get(&place(&member.address));
-            let awaits_rebuild = known.is_some_and(|it| it.has_lost_data && it.fork.is_some());
-            if awaits_rebuild || member.address == shard.primary {
+            // Its data is about to be replaced, or has just been.
+            let is_rebuilt = known.is_some_and(|it| it.position.is_empty() && !it.is_trusted);
+            if is_rebuilt || member.address == shard.primary {
                 member.skips = SkipWatch::default();
             }
         }

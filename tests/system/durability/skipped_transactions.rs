@@ -59,7 +59,8 @@ mod slow {
             "START SLAVE",
         ];
         let inserts = ["INSERT INTO d.t VALUES ('a')", "INSERT INTO d.t VALUES ('b')"];
-        for way in [&BY_COUNTER[..], &by_position, &by_filter] {
+        let by_reset = [&["RESET SLAVE", "RESET MASTER"], &by_position[..]].concat();
+        for way in [&BY_COUNTER[..], &by_position, &by_filter, &by_reset] {
             let mut group = start(&[]).await?;
             skip(&mut group, &inserts, way).await?;
             group.cluster.proxies[0].process.thaw()?;

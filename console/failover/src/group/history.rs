@@ -181,7 +181,11 @@ impl HistoryTracker {
             server.has_restarted = true;
             progress.target = None;
         }
-        if server.has_other_identity(status) || lacks_changes {
+        // A process loses history only by RESET MASTER, after which its position proves nothing.
+        if server.has_other_identity(status)
+            || lacks_changes
+            || (has_lost_data && !has_restarted && status.replication.is_some())
+        {
             server.fork = Some(GtidHistory::default());
         }
         if has_lost_data {

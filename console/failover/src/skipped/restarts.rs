@@ -6,7 +6,7 @@ use shardline_binlog::Position;
 /// What a probe shows of the statements that control replication, and of the binary log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApplierTrace {
-    /// The number of `RESET` statements. A rebuild runs two: for replication and for the binary log.
+    /// The number of `RESET` statements.
     pub(crate) resets: u64,
     /// The end of the binary log. It is read after the GTIDs.
     pub(crate) end: Position,
@@ -33,12 +33,19 @@ pub(super) struct RestartWatch {
 impl RestartWatch {
     /// Whether the earlier probes were of another process, or of data that has been replaced.
     pub(super) fn is_other_log(&self, status: &ServerStatus) -> bool {
-        let resets = |status: &ServerStatus| status.trace.as_ref().map_or(0, |it| it.resets);
         self.last.as_ref().is_some_and(|last| {
             last.instance.started_unix_s != status.instance.started_unix_s
-                || resets(status) > resets(last) + 1
                 || last.history.is_incomplete()
                 || !status.history.contains(&last.history)
+        })
+    }
+
+    /// Whether `RESET MASTER` has deleted the log since the last probe, and with it any gap.
+    pub(super) fn is_log_reset(&self, status: &ServerStatus) -> bool {
+        let last = self.last.as_ref().and_then(|it| it.trace.as_ref());
+        last.zip(status.trace.as_ref()).is_some_and(|(last, now)| {
+            let is_shorter = (&now.end.file, now.end.offset) < (&last.end.file, last.end.offset);
+            now.resets > last.resets && is_shorter
         })
     }
 
