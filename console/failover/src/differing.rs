@@ -11,7 +11,7 @@ use shardline_model::{
 const KIND: &str = "differing-replicas";
 
 /// Whether the replica `name` is known to differ from the shard's current primary.
-pub(crate) fn differs(catalog: &Catalog, shard: &Shard, name: &str) -> bool {
+pub fn differs(catalog: &Catalog, shard: &Shard, name: &str) -> bool {
     let record = catalog.records.get(KIND).and_then(|all| all.get(name));
     record.is_some_and(|it| *it.text == place(&shard.primary))
 }

@@ -22,6 +22,8 @@ use shardline_model::{
     supervision::{HandoverKind, NoteKind},
 };
 use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -60,9 +62,16 @@ impl Supervisor {
         let mut probe = watcher.probe_patiently(shard).await;
         watcher.group.remember(Instant::now(), &probe);
         let record = watcher.group.record().clone();
+        let (catalog, mut tables) = (self.catalog(), BTreeMap::new());
+        for replica in probe.replicas.iter().filter(|it| it.status().is_some()) {
+            let names = self.member(&replica.address).table_names().await.unwrap_or_default();
+            tables.insert(replica.place(), names.count_known(&catalog));
+        }
         // Of equal histories, the first is chosen.
         probe.replicas.sort_by_key(|it| {
-            (differs(&self.catalog(), shard, &it.place()), !record.server(&it.place()).is_trusted)
+            let name = it.place();
+            let is_trusted = record.server(&name).is_trusted;
+            (differs(&catalog, shard, &name), Reverse(tables.get(&name).copied()), !is_trusted)
         });
         if probe.primary.working().is_some_and(|primary| record.may_serve(primary)) {
             return Ok(None);

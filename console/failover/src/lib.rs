@@ -31,6 +31,7 @@ mod generation;
 mod interventions;
 mod log_events;
 pub mod member;
+mod missing_tables;
 mod outage;
 mod relay_log;
 mod stop_replica;

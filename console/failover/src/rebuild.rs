@@ -5,8 +5,9 @@ use crate::{
     Supervisor,
     blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
+    differing::differs,
     gtid::GtidHistory,
-    probe::{ServerProbe, ShardProbe},
+    probe::{ServerProbe, ServerStatus, ShardProbe},
     provision::{USER_TABLES, empty, provision, require_clonable},
     readable::{self, Coverage},
     record::GroupRecord,
@@ -305,6 +306,25 @@ impl Rebuild {
         )
     }
 
+    /// Whether the replica may have rows that the primary has lost without a trace in its GTIDs. If a
+    /// replica disagrees with its own primary, either may be the damaged one.
+    async fn may_be_better_copy(
+        &self,
+        replica: &mut Claim,
+        status: &ServerStatus,
+        has_extra: bool,
+    ) -> Result<bool, OperationError> {
+        let has_failed = status.replication.as_ref().is_some_and(|it| it.apply_failed);
+        let catalog = self.supervisor.catalog();
+        if (status.has_source(&place(&self.shard.primary)) && (has_extra || has_failed))
+            || differs(&catalog, &self.shard, &self.name)
+        {
+            return Ok(true);
+        }
+        let on_primary = self.supervisor.member(&self.shard.primary).table_names().await?;
+        Ok(replica.table_names().await?.missing_in(&on_primary, &catalog).is_some())
+    }
+
     /// Stops the replica's replication, and saves what the primary may lack.
     async fn save(
         &self,
@@ -335,8 +355,9 @@ impl Rebuild {
             && (is_drained || self.local.is_none());
         let has_undo_data =
             self.supervisor.member(&self.shard.primary).may_lack_undo_data().await?;
-        let (has_extra, is_read) =
-            (!shared.contains(&status.received()), coverage == Coverage::Complete);
+        let has_extra = !shared.contains(&status.received());
+        let is_read = coverage == Coverage::Complete
+            && !self.may_be_better_copy(replica, &status, has_extra).await?;
         if (is_logged && is_read && !has_undo_data && !has_extra)
             || (is_drained && salvage::databases(replica).await?.is_empty())
         {

@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use shardline_admin::server::place;
 use shardline_model::{
-    catalog::{ServerAddress, Shard},
+    catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     id::{Epoch, ShardId},
     sql::kill_connection,
@@ -181,7 +181,9 @@ impl Supervisor {
             )));
         }
         let mut reasons = Vec::new();
-        for replica in shard.replicas.iter().filter(|replica| is_wanted(replica)) {
+        let mut replicas = Vec::from_iter(shard.replicas.iter().filter(|it| is_wanted(it)));
+        replicas.sort_by_key(|it| !record.server(&place(it)).is_trusted);
+        for replica in replicas {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
                 Ok(_) if wanted.is_none() && differs(&self.catalog(), shard, &place(replica)) => {
@@ -196,6 +198,12 @@ impl Supervisor {
                 Ok(status)
                     if status.follows(&source) && record.server(&place(replica)).fork.is_none() =>
                 {
+                    if let Some(table) =
+                        lost_table(&mut primary, &mut member, &self.catalog()).await?
+                    {
+                        reasons.push(format!("{} has lost table {table}", place(replica)));
+                        continue;
+                    }
                     match member.unlogged_database(&status, &self.catalog()).await {
                         None => return Ok((primary, member)),
                         Some(name) => {
@@ -297,6 +305,20 @@ impl Supervisor {
         let text = format!("switchover failed: {error}");
         self.note(shard, NoteKind::Refused, &text).await;
     }
+}
+
+/// A table that the primary has, and that the replica lacks even after it has caught up.
+async fn lost_table(
+    primary: &mut Member,
+    replica: &mut Member,
+    catalog: &Catalog,
+) -> Result<Option<String>, SupervisorError> {
+    let all = primary.table_names().await?;
+    if all.missing_in(&replica.table_names().await?, catalog).is_none() {
+        return Ok(None);
+    }
+    wait_for(replica, &primary.status().await?.history, CATCH_UP_MAX).await?;
+    Ok(primary.table_names().await?.missing_in(&replica.table_names().await?, catalog))
 }
 
 /// Unlocks the old primary and makes it a replica, unless it already is one.

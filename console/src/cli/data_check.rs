@@ -61,7 +61,7 @@ pub(super) async fn run(verb: &DataCheckVerb) -> Result<(), Failure> {
         Some(DataCheckReport { inconsistent: rows @ 1.., .. }) => {
             Err(Failure::new(ExitReason::Findings, format!("{rows} rows are inconsistent")).hint(
                 "correct any duplicates and orphans in SQL, then run `shardline inspect data \
-                 repair`; for broadcast tables, name the right copy with --from; replace a replica that differs",
+                 repair`; for broadcast tables, name the right copy with --from; if a replica differs, switch over to it if its rows are right, or else replace it",
             ))
         }
         Some(DataCheckReport { unchecked: objects @ 1.., .. }) => {

@@ -29,6 +29,7 @@ mod large_binlog;
 mod large_transaction;
 mod lenient_tables;
 mod lost_primary;
+mod lost_tables;
 mod metadata;
 mod metadata_images;
 mod missed_schema_changes;

@@ -178,10 +178,14 @@ mod slow {
         Ok(["data/d/t.ibd", "transactions.sql"].map(|it| entry.path().join(it).exists()))
     }
 
-    async fn write_on_replica(cluster: &UpCluster) -> Result<()> {
+    /// Makes the replica look like a former primary with an extra transaction.
+    async fn write_on_replica(cluster: &mut UpCluster) -> Result<()> {
         wait_for_row(cluster, "s1-r1", "SELECT COUNT(*) FROM d.t").await?;
         let errant = "/*!80000 SET GLOBAL read_only = 0 */ /*M! SET gtid_domain_id = 42 */; CREATE DATABASE errant";
-        sql::run(&mut cluster.connect_shard("s1-r1").await?, &[errant]).await
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        cluster.process().freeze()?;
+        sql::run(&mut replica, &["STOP REPLICA", "RESET REPLICA ALL", errant]).await?;
+        cluster.process().thaw()
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -191,7 +195,7 @@ mod slow {
         let slow = ["SET binlog_format = STATEMENT", "INSERT INTO d.t VALUES (1, SLEEP(5))"];
         sql::run(&mut cluster.connect_shard("s1").await?, &slow).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await?;
-        write_on_replica(&cluster).await?;
+        write_on_replica(&mut cluster).await?;
         wait_for_journal(&cluster, "was rebuilt from").await?;
         let [is_kept, _] = saved_files(&cluster)?;
         if !is_kept {
@@ -211,13 +215,13 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_whole_replica_is_saved_if_a_table_of_the_primary_is_locked() -> Result<()> {
-        let cluster = start().await?;
+        let mut cluster = start().await?;
         let mut holder = cluster.connect_shard("s1").await?;
         sql::run(&mut holder, &["LOCK TABLES d.t WRITE"]).await?;
-        write_on_replica(&cluster).await?;
+        write_on_replica(&mut cluster).await?;
         wait_for_journal(&cluster, "was rebuilt from").await?;
         wait_for_row(&cluster, "s1-r1", "SELECT COUNT(*) FROM d.t").await?;
-        ensure!(saved_files(&cluster)? == [true, false]);
+        ensure!(saved_files(&cluster)? == [true, true]);
         Ok(())
     }
 

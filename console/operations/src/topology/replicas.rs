@@ -402,7 +402,12 @@ impl Topology {
                 if request.force { Ok(false) } else { Err(refusal) }
             }
             (Ok(status), Ok(primary)) => {
-                Ok(record.is_redundant(&place(&replica.address), &status, &primary))
+                // If their rows or tables differ, the primary may be the damaged one.
+                let (catalog, name) = (self.control.catalog(), place(&replica.address));
+                let on_primary = self.member(&shard.primary).table_names().await?;
+                Ok(record.is_redundant(&name, &status, &primary)
+                    && !shardline_failover::differing::differs(&catalog, shard, &name)
+                    && replica.table_names().await?.missing_in(&on_primary, &catalog).is_none())
             }
             (_, Err(error)) if shard.replicas.len() == 1 => {
                 Err(OperationError::precondition("unreachable", error.to_string())

@@ -1,0 +1,37 @@
+//! Compares the tables of two servers by name. GTIDs do not show that a table's files are gone.
+
+use crate::member::{Member, MemberError};
+use shardline_backup::server_dump::is_dumped;
+use shardline_model::{catalog::Catalog, sql::quote_qualified};
+use std::collections::BTreeSet;
+
+/// A server's tables and views, as database and name.
+#[derive(Debug, Default)]
+pub struct TableNames(BTreeSet<(String, String)>);
+
+impl TableNames {
+    /// The number of the catalog's tables among these.
+    pub(crate) fn count_known(&self, catalog: &Catalog) -> usize {
+        self.0.iter().filter(|(database, name)| catalog.table(database, name).is_some()).count()
+    }
+
+    /// One of the catalog's tables that these have and `other` lacks.
+    pub fn missing_in(&self, other: &TableNames, catalog: &Catalog) -> Option<String> {
+        let mut missing = self.0.difference(&other.0);
+        let found = missing.find(|(database, name)| catalog.table(database, name).is_some());
+        found.map(|(database, name)| quote_qualified(database, name))
+    }
+}
+
+impl Member {
+    /// Lists the server's tables, without opening them.
+    ///
+    /// # Errors
+    /// The query fails.
+    pub async fn table_names(&mut self) -> Result<TableNames, MemberError> {
+        let rows =
+            self.texts("SELECT table_schema, table_name FROM information_schema.tables").await?;
+        let names = rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
+        Ok(TableNames(names.filter(|[database, _]| is_dumped(database)).map(Into::into).collect()))
+    }
+}
