@@ -156,6 +156,13 @@ impl GroupRecord {
         record.change(catalog, shard.id)
     }
 
+    /// The change after which a shard's replicas must catch up before one is promoted.
+    pub fn distrust_replicas(catalog: &Catalog, shard: &Shard) -> Change {
+        let mut record = Self::of(catalog, shard);
+        record.servers.values_mut().for_each(|it| it.is_trusted = false);
+        record.change(catalog, shard.id)
+    }
+
     /// Adds to `changes` those that keep each server's record when it gets another address.
     pub fn follow_addresses(catalog: &Catalog, changes: Vec<Change>) -> Vec<Change> {
         let rename = |change: &Change| {

@@ -94,6 +94,19 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn no_replica_is_promoted_right_after_the_acknowledging_one_is_removed() -> Result<()> {
+        let mut group = start(&[]).await?;
+        group.wait_redundant().await?;
+        group.server(0, 2).process()?.freeze()?;
+        write(&group, "a").await?;
+        let remove = format!("shard remove-replica s1 {} --yes", group.server(0, 1).port());
+        group.run(&remove).await?;
+        group.server(0, 0).kill().await?;
+        group.server(0, 2).process()?.thaw()?;
+        group.wait_journal(0, "may lack acknowledged commits").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_replica_that_differs_is_passed_over() -> Result<()> {
         let mut group = start(&[]).await?;
         write(&group, "a").await?;

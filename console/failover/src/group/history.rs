@@ -318,6 +318,13 @@ impl HistoryTracker {
             let server = self.record.server_mut(&replica.place());
             server.fork = Some(server.shared_with(&primary.history));
         }
+        // Clients can now read the commits that were waiting for a replica when it stopped.
+        for replica in &probe.replicas {
+            let has_all = |it: &ServerStatus| it.received().contains(&primary.history);
+            if !replica.status().is_some_and(has_all) {
+                self.distrust(&replica.place());
+            }
+        }
         self.record.state = PrimaryState::Verified;
         self.unverified_since = None;
         true

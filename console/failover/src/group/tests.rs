@@ -127,3 +127,17 @@ fn the_only_relay_log_is_applied_before_its_replica_reconnects() {
     assert!(matches!(next(true, false), Some(Command::Follow(..))));
     assert!(matches!(next(false, true), Some(Command::Follow(..))));
 }
+
+#[test]
+fn a_commit_that_a_restarted_primary_shows_is_not_lost_by_a_failover() {
+    let (mut group, now) = (GroupState::new(FailoverLimits::default()), Instant::now());
+    group.remember(now, &look(false));
+    assert_eq!(group.check_promotable(&look(false)), Ok(()));
+
+    let mut restarted = look(false);
+    let ProbeOutcome::Status(primary) = &mut restarted.primary.answer else { unreachable!() };
+    primary.instance.started_unix_s += 1;
+    primary.history = GtidHistory::parse("0-1-8").expect("a history");
+    group.remember(now, &restarted);
+    assert!(group.check_promotable(&restarted).is_err_and(|it| it.contains("may lack")));
+}

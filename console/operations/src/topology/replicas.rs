@@ -354,9 +354,16 @@ impl Topology {
                 .map_err(|it| OperationError::rejected(&(&it).into()))?;
             return self.shard(name).await;
         }
+        let is_primary_up = self.member(&shard.primary).status().await.is_ok();
         self.control.propose(change).await?;
         if after.replicas.is_empty() {
             self.claim(&after, &shard.primary).await?.lead_alone().await?;
+        } else if is_primary_up {
+            // They may lack what only it has acknowledged, and the primary may fail before the next probe.
+            let distrust = |catalog: &Catalog| {
+                Some(GroupRecord::distrust_replicas(catalog, catalog.shards.get(&shard.id)?))
+            };
+            self.control.propose_latest(distrust).await?;
         }
         // An unreachable replica is left as it is.
         let stopped = async {
