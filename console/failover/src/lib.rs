@@ -30,10 +30,12 @@ mod commands;
 mod generation;
 mod interventions;
 mod log_events;
+mod log_gaps;
 pub mod member;
 mod missing_tables;
 mod outage;
 mod relay_log;
+mod restart_watch;
 mod stop_replica;
 
 pub mod data_marks;

@@ -4,8 +4,10 @@
 use crate::{
     SupervisorError,
     gtid::{GtidHistory, GtidOrigin},
-    probe::{ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus, Skips},
-    skipped::{ApplierTrace, SkipWatch},
+    probe::{
+        ApplierTrace, ProbeOutcome, Replication, ServerInstance, ServerProbe, ServerStatus, Skips,
+    },
+    skipped::SkipWatch,
 };
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 use shardline_admin::{

@@ -3,7 +3,10 @@
 use crate::member::{Member, MemberError};
 use shardline_backup::server_dump::is_dumped;
 use shardline_model::{catalog::Catalog, sql::quote_qualified};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
+
+/// Timeout for listing the tables, of which a shard can have 100,000.
+const LIST_MAX: Duration = Duration::from_secs(60);
 
 /// A server's tables and views, as database and name.
 #[derive(Debug, Default)]
@@ -29,9 +32,11 @@ impl Member {
     /// # Errors
     /// The query fails.
     pub async fn table_names(&mut self) -> Result<TableNames, MemberError> {
-        let rows =
-            self.texts("SELECT table_schema, table_name FROM information_schema.tables").await?;
-        let names = rows.into_iter().filter_map(|row| <[String; 2]>::try_from(row).ok());
-        Ok(TableNames(names.filter(|[database, _]| is_dumped(database)).map(Into::into).collect()))
+        let list = "SELECT table_schema, table_name FROM information_schema.tables";
+        let rows = self.ask(list, LIST_MAX).await?;
+        let names = rows
+            .into_iter()
+            .filter_map(|row| mysql_async::from_row_opt::<(String, String)>(row).ok());
+        Ok(TableNames(names.filter(|(database, _)| is_dumped(database)).collect()))
     }
 }

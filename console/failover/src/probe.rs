@@ -6,6 +6,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use shardline_admin::server::place;
+use shardline_binlog::Position;
 use shardline_model::catalog::ServerAddress;
 
 /// One probe of all servers of a shard.
@@ -90,13 +91,22 @@ pub struct ServerStatus {
     /// Replication status; `None` if replication is not configured.
     pub replication: Option<Replication>,
     /// `None` on MySQL, which skips a transaction only by logging its GTID.
-    pub trace: Option<crate::skipped::ApplierTrace>,
+    pub trace: Option<ApplierTrace>,
     /// The number of statements so far that can discard the relay log.
     pub restarts: u64,
     /// Whether one of them has run since the supervisor's last probe, and was not its own.
     pub was_restarted_by_hand: bool,
     /// What a supervisor's earlier probes of this replica have shown.
     pub skips: Skips,
+}
+
+/// What a probe shows of the statements that control replication, and of the binary log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ApplierTrace {
+    /// The number of `RESET` statements.
+    pub(crate) resets: u64,
+    /// The end of the binary log. It is read after the GTIDs.
+    pub(crate) end: Position,
 }
 
 /// Whether a replica has skipped transactions.

@@ -2,20 +2,15 @@
 //! position or a temporary filter. Each needs a restart of replication, and leaves a gap in the
 //! replica's own binary log. So does an empty transaction; the primary's log tells them apart.
 
-mod gaps;
-mod restarts;
-
-pub(crate) use restarts::ApplierTrace;
-
 use crate::{
     gtid::GtidHistory,
     log_events::{FIRST_EVENT, gtid_of},
+    log_gaps::{GapFinder, Gaps, has_effect},
     member::{LOOK_MAX, Member, MemberError},
     probe::{ServerStatus, Skips},
     relay_log::EMPTY_TRANSACTION,
+    restart_watch::{Checkpoint, RestartWatch},
 };
-use gaps::{GapFinder, Gaps, has_effect};
-use restarts::{Checkpoint, RestartWatch};
 use shardline_binlog::{Decoder, EventBody, Position, control::Checksum};
 use shardline_model::catalog::ServerAddress;
 use shardline_mysql::{
@@ -32,6 +27,8 @@ use tokio::{task::JoinSet, time::timeout};
 /// Timeout of one search in the primary's binary log, which begins at the start of a file.
 const LOOKUP_MAX: Duration = Duration::from_secs(300);
 
+/// The server's message for an offset beyond the end of a file.
+const BEYOND_END: &str = "Invalid pos specified";
 /// After this long without a probe, a log that was reset may be that of a rebuilt replica.
 const UNSEEN_REBUILD_MIN: Duration = Duration::from_secs(5);
 
@@ -77,9 +74,14 @@ impl Member {
         self.skips.probed_at = Some(Instant::now());
         let Some(from) = self.skips.restarts.observe(status) else { return };
         let mut found = self.search_log(from.clone()).await;
-        if matches!(found, Ok((Some(_), ref end)) if end.position == from.position)
-            && !from.passed.contains(&status.history)
-        {
+        let is_invalid_offset = match &found {
+            Ok((Some(_), end)) => {
+                end.position == from.position && !from.passed.contains(&status.history)
+            }
+            Ok((None, _)) => false,
+            Err(error) => error.reason.contains(BEYOND_END),
+        };
+        if is_invalid_offset {
             // After a rotation, the server may pair the new file with an offset in the old one.
             let position = Position { offset: FIRST_EVENT, ..from.position };
             found = self.search_log(Checkpoint { position, ..from }).await;

@@ -3,15 +3,6 @@
 use crate::{gtid::GtidHistory, probe::ServerStatus};
 use shardline_binlog::Position;
 
-/// What a probe shows of the statements that control replication, and of the binary log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ApplierTrace {
-    /// The number of `RESET` statements.
-    pub(crate) resets: u64,
-    /// The end of the binary log. It is read after the GTIDs.
-    pub(crate) end: Position,
-}
-
 /// Transactions that need no search, and a position in the log that is not after them.
 #[derive(Clone, Debug)]
 pub(super) struct Checkpoint {
@@ -87,7 +78,7 @@ impl RestartWatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::probe::Replication;
+    use crate::probe::{ApplierTrace, Replication};
 
     #[test]
     fn a_restart_is_searched_from_before_it_until_a_search_succeeds() {
