@@ -1,10 +1,14 @@
 //! Marks a shard that goes on without some of its commits, and keeps clients off it until its own
 //! tables are repaired.
 
-use crate::{PAUSE, Supervisor, SupervisorError};
-use shardline_model::id::ShardId;
+use crate::{PAUSE, Supervisor, SupervisorError, record::GroupRecord};
+use shardline_admin::server::place;
+use shardline_model::{catalog::Shard, id::ShardId, supervision::NoteKind};
 use shardline_repair::lost_commits::{self, Stage};
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 /// Why clients cannot use a shard.
 pub const UNDER_REPAIR: &str =
@@ -24,6 +28,30 @@ impl Supervisor {
             tokio::time::sleep(PAUSE).await;
         }
         Ok(())
+    }
+
+    /// Lets a failover proceed without the commits that only a removed replica has acknowledged.
+    /// `before` is the record from before the removal, and `shard` has the remaining replicas.
+    ///
+    /// # Errors
+    /// The catalog cannot be changed. Only a forced switchover then promotes a replica.
+    pub async fn accept_removal_loss(
+        &self,
+        shard: &Shard,
+        before: &GroupRecord,
+    ) -> Result<(), SupervisorError> {
+        let mut replicas: BTreeSet<_> = shard.replicas.iter().map(place).collect();
+        if !before.loses_acknowledger(&replicas) {
+            return Ok(());
+        }
+        self.mark_lost_commits(shard.id).await?;
+        let text = "a replica was removed while the primary is down; may be lost: commits that only it acknowledged";
+        self.note(shard, NoteKind::Done, text).await;
+        replicas.retain(|name| before.server(name).is_trusted);
+        let trust = |record: &mut GroupRecord| {
+            replicas.iter().for_each(|name| record.server_mut(name).is_trusted = true);
+        };
+        self.update_record(shard, trust).await
     }
 
     /// Marks a shard. This must precede the change that lets it serve.

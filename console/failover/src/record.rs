@@ -156,13 +156,6 @@ impl GroupRecord {
         record.change(catalog, shard.id)
     }
 
-    /// The change after which a shard's replicas must catch up before one is promoted.
-    pub fn distrust_replicas(catalog: &Catalog, shard: &Shard) -> Change {
-        let mut record = Self::of(catalog, shard);
-        record.servers.values_mut().for_each(|it| it.is_trusted = false);
-        record.change(catalog, shard.id)
-    }
-
     /// Adds to `changes` those that keep each server's record when it gets another address.
     pub fn follow_addresses(catalog: &Catalog, changes: Vec<Change>) -> Vec<Change> {
         let rename = |change: &Change| {
@@ -248,7 +241,15 @@ impl GroupRecord {
         self.servers.get_mut(name).expect("a server of the current topology")
     }
 
-    /// Adapts the record to the catalog's list of servers.
+    /// Whether a server that may have acknowledged the primary's commits is not among `replicas`.
+    pub(crate) fn loses_acknowledger(&self, replicas: &BTreeSet<String>) -> bool {
+        let mut acknowledgers =
+            self.servers.iter().filter(|(_, it)| it.acknowledges_to.contains(&self.primary));
+        acknowledgers.any(|(name, _)| *name != self.primary && !replicas.contains(name))
+    }
+
+    /// Adapts the record to the catalog's list of servers. A replica's removal thus takes effect with
+    /// its catalog change: the others must catch up with what only it had acknowledged.
     pub(crate) fn set_topology(&mut self, primary: &str, replicas: BTreeSet<String>) {
         // The stamps of a standalone server mean something else, so a new group starts afresh.
         if self.servers.len() == 1 && !replicas.is_empty() && !self.is_fenced() {
@@ -256,6 +257,9 @@ impl GroupRecord {
         }
         let mut all = replicas;
         all.insert(primary.to_owned());
+        if self.loses_acknowledger(&all) {
+            self.servers.values_mut().for_each(|it| it.is_trusted = false);
+        }
         self.servers.retain(|name, _| all.contains(name));
         for name in &all {
             if !self.servers.contains_key(name) {

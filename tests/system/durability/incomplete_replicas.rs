@@ -107,6 +107,27 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_forced_removal_without_a_primary_allows_failover_and_starts_a_repair() -> Result<()>
+    {
+        let mut group = start(&[]).await?;
+        write(&group, "a").await?;
+        group.wait_redundant().await?;
+        group.server(0, 1).kill().await?;
+        group.server(0, 0).kill().await?;
+        group.wait_journal(0, "may hold the only copy").await?;
+        let remove = format!("shard remove-replica s1 {} --force --yes", group.server(0, 1).port());
+        group.run(&remove).await?;
+        group.wait_journal(0, "commits that only it acknowledged").await?;
+        group.wait_journal(0, "promoted").await?;
+        group.server(0, 0).restart().await?;
+        write(&group, "b").await?;
+        // Nothing else has started a data check.
+        let check = group.run("inspect data show").await?;
+        ensure!(check.contains("0 inconsistent"), "{check}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_replica_that_differs_is_passed_over() -> Result<()> {
         let mut group = start(&[]).await?;
         write(&group, "a").await?;

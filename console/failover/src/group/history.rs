@@ -62,14 +62,13 @@ impl HistoryTracker {
             (self.surplus_since, self.has_outsider) = (None, false);
             self.semi_sync_stops = None;
         }
-        let has_shrunk = self.record.servers.len() > probe.replicas.len() + 1;
-        self.record.set_topology(&primary, probe.replicas.iter().map(ServerProbe::place).collect());
+        let replicas = probe.replicas.iter().map(ServerProbe::place).collect();
+        if self.record.loses_acknowledger(&replicas) {
+            self.replicas.values_mut().for_each(|progress| progress.target = None);
+        }
+        self.record.set_topology(&primary, replicas);
 
         for replica in &probe.replicas {
-            // The others must catch up with what only the removed replica had acknowledged.
-            if has_shrunk && self.serving(probe).is_some() {
-                self.distrust(&replica.place());
-            }
             if let Some(status) = replica.status() {
                 self.detect_losses(&replica.place(), status, &primary);
             }
@@ -83,6 +82,7 @@ impl HistoryTracker {
             return;
         }
         let Some(serving) = self.serving(probe) else { return };
+        self.detect_outsider(now, probe, serving);
         for replica in &probe.replicas {
             let Some(status) = replica.status() else { continue };
             let server = self.record.server_mut(&replica.place());
@@ -94,7 +94,6 @@ impl HistoryTracker {
                 server.has_lost_data |= written.has_more_of(status.writer, &status.history);
             }
         }
-        self.detect_outsider(now, probe, serving);
     }
 
     /// Whether commits may have returned without a replica since the last probe, as after an operator
@@ -340,7 +339,10 @@ impl HistoryTracker {
         let progress = self.replicas.entry(name.to_owned()).or_default();
         // The primary is probed after its replicas, and so after any loss that this probe shows.
         let target = progress.target.get_or_insert_with(|| primary.history.clone());
-        if status.is_connected() && received.contains(target) {
+        if self.surplus_since.is_some() {
+            // A removed replica may still be acknowledging commits beyond the target.
+            progress.target = None;
+        } else if status.is_connected() && received.contains(target) {
             server.is_trusted = true;
             server.has_restarted = false;
             server.has_lost_data = false;

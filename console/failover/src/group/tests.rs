@@ -141,3 +141,20 @@ fn a_commit_that_a_restarted_primary_shows_is_not_lost_by_a_failover() {
     group.remember(now, &restarted);
     assert!(group.check_promotable(&restarted).is_err_and(|it| it.contains("may lack")));
 }
+
+#[test]
+fn a_removal_takes_effect_while_the_primary_is_down() {
+    let (mut group, now) = (GroupState::new(FailoverLimits::default()), Instant::now());
+    let mut probe = look(false);
+    probe.replicas.push(ServerProbe { address: address(3), ..probe.replicas[0].clone() });
+    group.remember(now, &probe);
+    assert_eq!(group.check_promotable(&probe), Ok(()));
+
+    probe.record = group.record().clone();
+    probe.replicas.pop();
+    probe.primary.answer = ProbeOutcome::Gone("refused".to_owned());
+    for mut group in [group, GroupState::new(FailoverLimits::default())] {
+        group.remember(now, &probe);
+        assert!(group.check_promotable(&probe).is_err_and(|it| it.contains("may lack")));
+    }
+}

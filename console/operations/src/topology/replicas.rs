@@ -354,16 +354,13 @@ impl Topology {
                 .map_err(|it| OperationError::rejected(&(&it).into()))?;
             return self.shard(name).await;
         }
-        let is_primary_up = self.member(&shard.primary).status().await.is_ok();
+        let accepts_loss = request.force && self.member(&shard.primary).status().await.is_err();
+        let before = GroupRecord::of(&self.control.catalog(), &shard);
         self.control.propose(change).await?;
         if after.replicas.is_empty() {
             self.claim(&after, &shard.primary).await?.lead_alone().await?;
-        } else if is_primary_up {
-            // They may lack what only it has acknowledged, and the primary may fail before the next probe.
-            let distrust = |catalog: &Catalog| {
-                Some(GroupRecord::distrust_replicas(catalog, catalog.shards.get(&shard.id)?))
-            };
-            self.control.propose_latest(distrust).await?;
+        } else if accepts_loss {
+            self.supervisor()?.accept_removal_loss(&after, &before).await?;
         }
         // An unreachable replica is left as it is.
         let stopped = async {
@@ -443,8 +440,10 @@ impl Topology {
         let first = self.local.get().is_some_and(|local| local.is_first(&address));
         if first {
             let message = format!("{wanted} is the original server of shard {}", shard.name);
-            return Err(OperationError::precondition("first_server", message)
-                .hint("switch the primary back to it, then remove a different replica"));
+            return Err(OperationError::precondition("first_server", message).hint(
+                "switch over to it and remove another replica; if it does not start, move its data \
+                 directory away and restart the cluster",
+            ));
         }
         Ok(address)
     }
