@@ -13,9 +13,15 @@ pub(crate) struct Candidate {
     /// `host:port`.
     pub(crate) name: String,
     pub(crate) status: ServerStatus,
+    /// What it lacks although its GTIDs do not show that. It is then promoted only by name.
+    pub(crate) defect: Option<String>,
 }
 
 impl Candidate {
+    pub(crate) fn new(name: String, status: ServerStatus) -> Self {
+        Self { name, status, defect: None }
+    }
+
     fn has_all_of(&self, other: &Candidate) -> bool {
         self.status.received().contains(&other.status.received())
     }
@@ -44,13 +50,21 @@ impl Candidate {
     }
 }
 
-/// Chooses the first candidate that has the transactions of all the others.
+/// Chooses the first candidate that has the transactions of all the others, and no defect.
 ///
 /// # Errors
 /// None qualifies; the message lists each history and the remedy.
 pub(crate) fn choose<'a>(all: &[&'a Candidate]) -> Result<&'a Candidate, String> {
-    let mut ready = all.iter().copied().filter(|one| !one.status.is_delaying());
-    ready.find(|one| all.iter().all(|other| one.has_all_of(other))).ok_or_else(|| {
+    let ready = all.iter().copied().filter(|one| !one.status.is_delaying());
+    let complete = ready.filter(|one| all.iter().all(|other| one.has_all_of(other)));
+    let best = complete.min_by_key(|one| one.defect.is_some());
+    if let Some(defect) = best.and_then(|one| one.defect.as_ref()) {
+        return Err(format!(
+            "cannot promote a replica: {defect}, and no other has all its transactions; bring the \
+             primary back online, or choose one with shardline shard switchover --force --to"
+        ));
+    }
+    best.ok_or_else(|| {
         let listed = all.iter().map(|one| {
             let delay = if one.status.is_delaying() { ", but is delayed" } else { "" };
             format!("{} has {}{delay}", one.name, one.status.received())
@@ -91,6 +105,7 @@ pub(crate) fn choose_by_force<'a>(
     match usable.iter().find(|other| {
         let can_apply = other.status.replication.as_ref().is_none_or(|it| !it.apply_failed);
         can_apply
+            && other.defect.is_none()
             && !other.status.is_delaying()
             && other.has_all_of(chosen)
             && !chosen.has_all_of(other)
@@ -116,6 +131,7 @@ pub(crate) fn possible_losses(
     if let Some(gtid) = record.server(&record.primary).position.missing_in(&has) {
         losses.push(format!("transactions up to {gtid}, {CERTAIN_LOSS} and {} lacks", chosen.name));
     }
+    losses.extend(chosen.defect.iter().map(|defect| format!("rows, because {defect}")));
     for replica in &probe.replicas {
         let name = replica.place();
         let known = record.server(&name);

@@ -17,11 +17,8 @@ pub fn differs(catalog: &Catalog, shard: &Shard, name: &str) -> bool {
 }
 
 /// Why such a replica is promoted only if the operator names it.
-pub(crate) fn refusal(name: &str) -> String {
-    format!(
-        "the last data check found that the rows of {name} differ from the primary's; \
-         check again, or name it in shardline shard switchover --force --to"
-    )
+pub(crate) fn finding(name: &str) -> String {
+    format!("the last data check found that the rows of {name} differ from the primary's")
 }
 
 /// The change that records the result of comparing the replica `name`; `None` if it is known.

@@ -6,7 +6,7 @@ use crate::{
     Supervisor, SupervisorError,
     candidates::{Candidate, choose},
     claim::{Claim, Premise},
-    differing::{self, differs},
+    defects,
     record::Promotion,
     sequences,
     watch::ShardWatcher,
@@ -20,7 +20,6 @@ use shardline_model::{
     supervision::NoteKind,
 };
 use std::{
-    cmp::Reverse,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -67,37 +66,19 @@ impl ShardWatcher {
         if look.distant != Supervisor::is_distant(&supervisor.catalog(), shard) {
             return Err(refused("the set of acknowledging replicas changed concurrently"));
         }
-        let (counted, catalog) = (self.group.counted(look), supervisor.catalog());
-        let premise = Premise::new(shard, Some(since));
+        let (counted, premise) = (self.group.counted(look), Premise::new(shard, Some(since)));
         let applied = join_all(counted.iter().map(|replica| async {
             let mut claim = self.claim(replica, &premise).await?;
             claim.drain().await?;
-            let candidate = Candidate { name: place(replica), status: claim.status().await? };
+            let candidate = Candidate::new(place(replica), claim.status().await?);
             let tables = claim.table_names().await?;
             Ok::<_, SupervisorError>((candidate, claim, tables))
         }));
         let (applied, ()) = tokio::join!(applied, fence(&supervisor, &shard.primary, &premise));
-        let mut applied = applied.into_iter().collect::<Result<Vec<_>, _>>()?;
-        // Of equal histories, the first is chosen.
-        applied.sort_by_cached_key(|(it, _, tables)| {
-            (differs(&catalog, shard, &it.name), Reverse(tables.count_known(&catalog)))
-        });
-        let (candidates, claims, tables): (Vec<_>, Vec<_>, Vec<_>) = applied.into_iter().collect();
+        let (mut candidates, claims, tables): (Vec<_>, Vec<_>, Vec<_>) =
+            applied.into_iter().collect::<Result<_, _>>()?;
+        defects::mark(&mut candidates, &tables, &supervisor.catalog(), shard);
         let chosen = choose(&Vec::from_iter(&candidates)).map_err(SupervisorError::Refused)?;
-        if differs(&catalog, shard, &chosen.name) {
-            return Err(SupervisorError::Refused(differing::refusal(&chosen.name)));
-        }
-        // An open schema change may have dropped a table that the catalog still has.
-        let own = candidates.iter().zip(&tables).find(|(it, _)| it.name == chosen.name);
-        if let Some((_, own)) = own.filter(|_| catalog.schema_changes.is_empty())
-            && let Some(table) = tables.iter().find_map(|it| it.missing_in(own, &catalog))
-        {
-            return Err(SupervisorError::Refused(format!(
-                "{} has the most transactions, but has lost table {table}; bring the primary back \
-                 online, or choose a replica with shardline shard switchover --force --to",
-                chosen.name
-            )));
-        }
         let promotion = chosen.promotion(self.group.record(), &candidates);
         let sequences = sequences::names(&supervisor.catalog(), shard.id);
         supervisor.install_primary(shard, since, &promotion, claims, &sequences).await?;

@@ -5,7 +5,7 @@ use crate::{
     Supervisor, SupervisorError, SwitchoverResult,
     candidates::{Candidate, choose_by_force, possible_losses},
     claim::{Claim, Premise},
-    differing::differs,
+    defects,
     failover::{CATALOG_TIMEOUT, FOLLOWED_MAX, fence},
     probe::{ServerProbe, ShardProbe},
     record::GroupRecord,
@@ -22,8 +22,6 @@ use shardline_model::{
     supervision::{HandoverKind, NoteKind},
 };
 use std::{
-    cmp::Reverse,
-    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -62,17 +60,8 @@ impl Supervisor {
         let mut probe = watcher.probe_patiently(shard).await;
         watcher.group.remember(Instant::now(), &probe);
         let record = watcher.group.record().clone();
-        let (catalog, mut tables) = (self.catalog(), BTreeMap::new());
-        for replica in probe.replicas.iter().filter(|it| it.status().is_some()) {
-            let names = self.member(&replica.address).table_names().await.unwrap_or_default();
-            tables.insert(replica.place(), names.count_known(&catalog));
-        }
         // Of equal histories, the first is chosen.
-        probe.replicas.sort_by_key(|it| {
-            let name = it.place();
-            let is_trusted = record.server(&name).is_trusted;
-            (differs(&catalog, shard, &name), Reverse(tables.get(&name).copied()), !is_trusted)
-        });
+        probe.replicas.sort_by_key(|it| !record.server(&it.place()).is_trusted);
         if probe.primary.working().is_some_and(|primary| record.may_serve(primary)) {
             return Ok(None);
         }
@@ -83,9 +72,12 @@ impl Supervisor {
             found.map(ServerProbe::place).ok_or_else(unknown).map_err(SupervisorError::Refused)
         };
         let wanted = wanted.map(resolve).transpose()?;
-        let candidates: Vec<Candidate> = usable(&probe)
-            .filter_map(|it| Some(Candidate { name: it.place(), status: it.status()?.clone() }))
-            .collect();
+        let (mut candidates, mut tables) = (Vec::new(), Vec::new());
+        for (server, status) in usable(&probe).filter_map(|it| Some((it, it.status()?))) {
+            candidates.push(Candidate::new(server.place(), status.clone()));
+            tables.push(self.member(&server.address).table_names().await?);
+        }
+        defects::mark(&mut candidates, &tables, &self.catalog(), shard);
         let chosen = choose_by_force(&record, &candidates, wanted.as_deref())
             .map_err(SupervisorError::Refused)?;
         let preview = SwitchoverResult {
@@ -167,7 +159,7 @@ impl ForcedSwitchover {
                 // Naming a delayed replica ends its delay.
                 applied = claim.apply_all().await.map(drop);
             }
-            let candidate = Candidate { name: server.place(), status: claim.status().await? };
+            let candidate = Candidate::new(server.place(), claim.status().await?);
             if applied.as_ref().is_err_and(has_damaged_files) {
                 // As for a server that is down, the result lists what only it may have.
                 return match self.wanted.as_ref().is_some_and(|it| *it != candidate.name) {
@@ -182,10 +174,12 @@ impl ForcedSwitchover {
             if apply_failure(&candidate).is_none() {
                 applied?;
             }
-            Ok(Some((candidate, claim)))
+            let tables = claim.table_names().await?;
+            Ok(Some((candidate, claim, tables)))
         }));
-        let (candidates, mut claims): (Vec<_>, Vec<Claim>) =
-            drained.await?.into_iter().flatten().unzip();
+        let (mut candidates, mut claims, tables): (Vec<_>, Vec<Claim>, Vec<_>) =
+            drained.await?.into_iter().flatten().collect();
+        defects::mark(&mut candidates, &tables, &supervisor.catalog(), shard);
 
         let (candidates, failed): (Vec<_>, Vec<_>) =
             candidates.into_iter().partition(|it| apply_failure(it).is_none());

@@ -15,6 +15,7 @@ pub mod record;
 mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
+mod defects;
 pub mod differing;
 pub mod group;
 mod sequences;

@@ -2,27 +2,32 @@
 
 use crate::member::{Member, MemberError};
 use shardline_backup::server_dump::is_dumped;
-use shardline_model::{catalog::Catalog, sql::quote_qualified};
-use std::{collections::BTreeSet, time::Duration};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    sql::quote_qualified,
+};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Timeout for listing the tables, of which a shard can have 100,000.
 const LIST_MAX: Duration = Duration::from_secs(60);
 
 /// A server's tables and views, as database and name.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct TableNames(BTreeSet<(String, String)>);
 
 impl TableNames {
-    /// The number of the catalog's tables among these.
-    pub(crate) fn count_known(&self, catalog: &Catalog) -> usize {
-        self.0.iter().filter(|(database, name)| catalog.table(database, name).is_some()).count()
+    /// The catalog's tables that these have and `other` lacks.
+    pub(crate) fn absent_from<'a>(
+        &'a self,
+        other: &'a TableNames,
+        catalog: &'a Catalog,
+    ) -> impl Iterator<Item = &'a Arc<Table>> {
+        self.0.difference(&other.0).filter_map(|(database, name)| catalog.table(database, name))
     }
 
-    /// One of the catalog's tables that these have and `other` lacks.
+    /// The quoted name of one of the catalog's tables that these have and `other` lacks.
     pub fn missing_in(&self, other: &TableNames, catalog: &Catalog) -> Option<String> {
-        let mut missing = self.0.difference(&other.0);
-        let found = missing.find(|(database, name)| catalog.table(database, name).is_some());
-        found.map(|(database, name)| quote_qualified(database, name))
+        self.absent_from(other, catalog).next().map(|it| quote_qualified(&it.database, &it.name))
     }
 }
 

@@ -187,7 +187,8 @@ impl Supervisor {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
                 Ok(_) if wanted.is_none() && differs(&self.catalog(), shard, &place(replica)) => {
-                    reasons.push(differing::refusal(&place(replica)));
+                    let finding = differing::finding(&place(replica));
+                    reasons.push(format!("{finding}; check again, or name it with --to"));
                 }
                 Ok(status) if status.is_filtered() => {
                     reasons.push(format!(
@@ -201,7 +202,10 @@ impl Supervisor {
                     if let Some(table) =
                         lost_table(&mut primary, &mut member, &self.catalog()).await?
                     {
-                        reasons.push(format!("{} has lost table {table}", place(replica)));
+                        reasons.push(format!(
+                            "{} has lost table {table}; replace that replica",
+                            place(replica)
+                        ));
                         continue;
                     }
                     match member.unlogged_database(&status, &self.catalog()).await {

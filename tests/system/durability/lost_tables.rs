@@ -30,6 +30,30 @@ async fn a_replica_without_a_table_is_passed_over() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_most_advanced_replica_is_not_promoted_without_a_table() -> Result<()> {
+    let mut group = start_damaged(1, "DROP TABLE d.t").await?;
+    group.run("shard failover off").await?;
+    group.cluster.proxies[0].process.freeze()?;
+    sql::run(&mut group.server(0, 2).connect().await?, &["STOP REPLICA IO_THREAD"]).await?;
+    sql::run(&mut group.server(0, 0).connect().await?, &["CREATE DATABASE later"]).await?;
+    group.server(0, 0).kill().await?;
+    group.cluster.proxies[0].process.thaw()?;
+
+    let refusal = format!("{:?}", group.run("shard switchover s1 --force --yes").await.err());
+    ensure!(refusal.contains("has lost table `d`.`t`"), "{refusal}");
+    let mut force =
+        |server| format!("shard switchover s1 --force --to {}", group.server(0, server).port());
+    let (damaged, sound) = (force(1), force(2));
+    let preview = group.run(&format!("{damaged} --dry-run")).await?;
+    ensure!(preview.contains("has lost table"), "{preview}");
+    group.run(&format!("{sound} --yes")).await?;
+    ensure!(group.primary(0).await? == 2);
+    let rows = sql::value(&mut group.server(0, 2).connect().await?, "SELECT name FROM d.t").await?;
+    ensure!(rows == "last copy");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rebuild_saves_the_rows_that_the_primary_has_lost() -> Result<()> {
     let mut group = start_damaged(0, "DELETE FROM d.t").await?;
     sql::run(&mut group.server(0, 1).connect().await?, &["FLUSH QUERY CACHE"]).await?;

@@ -252,7 +252,7 @@ impl Run {
             let process = &mut self.world.servers[at].process;
             (process.receiving, process.applying, process.is_demoted) = (false, true, true);
         }
-        Candidate { name: place(&address(at)), status: self.world.status(at) }
+        Candidate::new(place(&address(at)), self.world.status(at))
     }
 
     fn discard_relay_log(&mut self, at: usize) {
