@@ -34,10 +34,12 @@ const PENDING: &str = "SELECT 1 FROM DUAL WHERE @@super_read_only OR EXISTS \
      AND state LIKE 'Waiting for %lock%')";
 /// Timeout for that request to appear in the process list. It normally does at once.
 const PENDING_MAX: Duration = Duration::from_secs(2);
-/// Lists client connections, excluding replication threads and our own connection.
+/// Lists client connections, excluding replication threads and our own connection. A killed dump
+/// thread has only its state to show for that, and on MariaDB it can hang in it.
 const CLIENTS: &str = "SELECT id FROM information_schema.processlist WHERE id <> CONNECTION_ID() \
      AND command NOT LIKE 'Binlog Dump%' AND command NOT IN ('Daemon', 'Slave_IO', 'Slave_SQL', \
-     'Slave_worker') AND user NOT IN ('system user', 'event_scheduler', 'unauthenticated user')";
+     'Slave_worker') AND user NOT IN ('system user', 'event_scheduler', 'unauthenticated user') \
+     AND IFNULL(state, '') <> 'Waiting to finalize termination'";
 /// Selects the connection that waits for a replica on behalf of its commit group.
 const IS_WAITING: &str = "state LIKE 'Waiting for semi-sync ACK%'";
 /// Selects at least the connections that are in a commit group.
