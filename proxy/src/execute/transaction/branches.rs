@@ -304,7 +304,8 @@ impl Executor {
                 Some(finish) => {
                     // A failure closes the connection, which rolls back too.
                     let _ = Box::pin(self.finish(finish)).await;
-                    let reason = "the server rejected the session's settings";
+                    let reason = "the server rejected the session's settings or a savepoint, \
+                                  as it does once a transaction has used an Aria table";
                     Err(SqlError::transaction_lost(&name, reason).into())
                 }
                 None => Ok(()),
