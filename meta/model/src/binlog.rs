@@ -43,6 +43,23 @@ pub enum Logged {
     Incident(String),
 }
 
+/// Begins a statement with which a replica computes other rows than the cluster.
+const INEXACT: &[u8] = b"/* shardline: inexact on replicas */ ";
+
+impl Logged {
+    /// Marks a statement with which a replica computes other rows. An incident event follows it.
+    pub fn inexact(self) -> Self {
+        let Self::Statement { sql, user } = self else { return self };
+        Self::Statement { sql: [INEXACT, &sql].concat(), user }
+    }
+
+    /// The statement without that mark, if it has one.
+    pub fn inexact_statement(&self) -> Option<Self> {
+        let Self::Statement { sql, user } = self else { return None };
+        Some(Self::Statement { sql: sql.strip_prefix(INEXACT)?.to_vec(), user: user.clone() })
+    }
+}
+
 impl Catalog {
     /// Whether the cluster binlog is enabled.
     pub fn has_binlog(&self) -> bool {

@@ -6,7 +6,10 @@ use crate::{
 };
 use foldhash::{HashMap, HashSet};
 use shardline_binlog::{ChangeKind, DecodeError, Row};
-use shardline_model::catalog::Catalog;
+use shardline_model::{
+    catalog::{Catalog, TableKind},
+    id::ShardId,
+};
 use std::collections::VecDeque;
 
 /// Returns the changes in an order in which one server can apply them.
@@ -42,6 +45,20 @@ fn drop_copies(earlier: &[Vec<Change>], part: &mut Vec<Change>) {
         });
         tables.push((change.clone(), is_copy));
         !is_copy
+    });
+}
+
+/// Removes the changes of broadcast tables, unless they are the first shard's. This is for engines
+/// without transactions, whose copies no distributed transaction links. They cannot be resharded.
+pub(crate) fn drop_unlinked_copies(changes: &mut Vec<Change>, shard: ShardId, catalog: &Catalog) {
+    let is_serving = |id: &&ShardId| !catalog.is_joining(**id) && !catalog.is_compute_node(**id);
+    if catalog.shards.keys().find(is_serving) == Some(&shard) {
+        return;
+    }
+    changes.retain(|change| {
+        let logged = change.rows.table();
+        let table = catalog.table(&logged.database, &logged.table);
+        table.is_none_or(|it| it.kind != TableKind::Broadcast)
     });
 }
 

@@ -102,7 +102,7 @@ impl Order {
     }
 
     /// Adds a lane's next transaction.
-    pub(crate) fn push(&mut self, at: usize, Parsed { gtid, timestamp, bytes, entry }: Parsed) {
+    pub(crate) fn push(&mut self, at: usize, Parsed { gtid, timestamp, bytes, entry, .. }: Parsed) {
         let lane = &mut self.lanes[at];
         let was_merged = lane.was_merged(&gtid);
         if let Entry::Mark(mark, barrier) = &entry {

@@ -30,6 +30,8 @@ pub(crate) struct Parsed {
     /// The size of the events that `entry` holds.
     pub(crate) bytes: usize,
     pub(crate) entry: Entry,
+    /// Whether an XID event ended it. Other storage engines log each statement by itself.
+    pub(crate) is_transactional: bool,
 }
 
 /// The transaction that is being read.
@@ -106,7 +108,7 @@ impl Parser {
             }
             EventBody::Rows(rows) => self.rows(rows)?,
             EventBody::Query(query) => return self.query(&query, has_context),
-            EventBody::Xid(_) => return self.end(),
+            EventBody::Xid(_) => return self.end(true),
             EventBody::Payload(events) => {
                 return events.into_iter().try_fold(None, |_, event| self.event(event));
             }
@@ -167,9 +169,9 @@ impl Parser {
         } else if query.is("ROLLBACK") {
             open.changes.clear();
             open.own.clear();
-            return self.end();
+            return self.end(false);
         } else if query.is("COMMIT") || open.is_standalone {
-            return self.end();
+            return self.end(false);
         } else if let Some(name) = after("SAVEPOINT ") {
             open.savepoints.push((name, open.changes.len()));
         } else if let Some(name) = after("ROLLBACK TO ") {
@@ -184,11 +186,17 @@ impl Parser {
         Ok(None)
     }
 
-    fn end(&mut self) -> Result<Option<Parsed>, String> {
+    fn end(&mut self, is_transactional: bool) -> Result<Option<Parsed>, String> {
         let Some(open) = self.open.take() else { return Ok(None) };
         let Open { gtid, timestamp, bytes, changes, own, is_moved, is_cleanup, .. } = open;
         let entry = if is_moved { Entry::Other } else { self.classify(own, changes, is_cleanup)? };
-        Ok(Some(Parsed { gtid, timestamp, bytes: if is_moved { 0 } else { bytes }, entry }))
+        Ok(Some(Parsed {
+            gtid,
+            timestamp,
+            bytes: if is_moved { 0 } else { bytes },
+            entry,
+            is_transactional,
+        }))
     }
 
     fn classify(

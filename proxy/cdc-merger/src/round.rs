@@ -5,7 +5,8 @@
 //! behind it has been acknowledged, so no failover can lose what a round merges.
 
 use crate::{
-    combine::combine,
+    combine::{combine, drop_unlinked_copies},
+    entry::Entry,
     order::{Order, Output},
     parse::{Parsed, Parser},
     retention,
@@ -42,6 +43,8 @@ const PENDING_BYTES_MAX: usize = 4 << 30;
 
 /// One shard's binlog.
 struct Source {
+    binlog: ClusterBinlog,
+    shard: ShardId,
     name: String,
     events: BinlogStream,
     parser: Parser,
@@ -56,7 +59,13 @@ impl Source {
         let primary = binlog.connect(from.shard).await?;
         let name = primary.name;
         match BinlogStream::open_after(primary.connection, &from.gtids).await {
-            Ok(events) => Ok(Self { name, events, parser: Parser::new(stream, from.shard) }),
+            Ok(events) => Ok(Self {
+                binlog: binlog.clone(),
+                shard: from.shard,
+                name,
+                events,
+                parser: Parser::new(stream, from.shard),
+            }),
             Err(error) => Err(CdcError::Shard { shard: name, error }),
         }
     }
@@ -66,7 +75,14 @@ impl Source {
         loop {
             let event = self.events.wait().await;
             match event.and_then(|event| self.parser.push(event).map_err(Error::Binlog)) {
-                Ok(Some(parsed)) => return Ok(parsed),
+                Ok(Some(mut parsed)) => {
+                    if let (Entry::Local(changes), false) =
+                        (&mut parsed.entry, parsed.is_transactional)
+                    {
+                        drop_unlinked_copies(changes, self.shard, &self.binlog.meta.catalog());
+                    }
+                    return Ok(parsed);
+                }
                 Ok(None) => {}
                 Err(error) => return Err(CdcError::Shard { shard: self.name.clone(), error }),
             }

@@ -136,6 +136,12 @@ impl Markers {
         try_join_all(self.markers.iter_mut().map(|marker| marker.write(&barrier))).await.map(drop)
     }
 
+    /// Gives the following marks this time. A barrier's action is written with its mark's time.
+    pub(crate) async fn set_timestamp(&mut self, literal: &str) -> Result<(), CdcError> {
+        let sql = format!("SET timestamp = {literal}");
+        try_join_all(self.markers.iter_mut().map(|it| it.primary.run(&sql))).await.map(drop)
+    }
+
     /// Returns the connection to one of the shards.
     pub(crate) fn any_primary(&mut self) -> Result<&mut Primary, CdcError> {
         let first = self.markers.first_mut().map(|marker| &mut marker.primary);

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use shardline_binlog::{Family, encode};
 use shardline_model::{
     binlog::Logged,
+    reserved_names::is_index_table,
     schema::{SchemaChange, SchemaObject, SchemaSettings},
 };
 use shardline_mysql::connection::text;
@@ -29,6 +30,8 @@ const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
 const MARIADB_EXPLICIT_DEFAULTS: u32 = 1 << 24;
 /// The id of `utf8mb4_0900_ai_ci`. Without it, a MySQL replica assumes the default of 5.7.
 const MYSQL_UTF8MB4: u16 = 255;
+/// More than any server has.
+const LOCALES_MAX: u16 = 1_024;
 
 /// A schema change as the body of its query event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,12 @@ struct Session {
     explicit_defaults: bool,
     /// The collation ids of the client, the connection and the server.
     collations: [u16; 3],
+    /// `auto_increment_increment` and `auto_increment_offset`.
+    auto_increment: [u16; 2],
+    /// The number of `lc_time_names`.
+    locale: u16,
+    /// The fraction of the statement's time. The event's header has the seconds.
+    microseconds: u32,
 }
 
 impl Session {
@@ -74,13 +83,16 @@ impl Session {
             |name: String| id(format!("CAST(collation_name AS BINARY) = CAST({name} AS BINARY)"));
         let client = hex(settings.client.as_bytes());
         let sql = format!(
-            "SELECT {}, {}, {}, {}, {}, {}",
+            "SELECT {}, {}, {}, {}, {}, {}, {}, {}, {}, MICROSECOND(NOW(6))",
             variable("sql_mode"),
             variable("time_zone"),
             variable("explicit_defaults_for_timestamp"),
             id(format!("CAST(character_set_name AS BINARY) = {client}")),
             named(hex(settings.collation.as_bytes())),
             named(variable("collation_server")),
+            variable("auto_increment_increment"),
+            variable("auto_increment_offset"),
+            variable("lc_time_names"),
         );
         let row = primary.run(&sql).await?.rows.pop().unwrap_or_default();
         // MariaDB lists its UCA 14 collations without ids.
@@ -101,6 +113,9 @@ impl Session {
             time_zone: text(&row, 1).unwrap_or_else(|| "SYSTEM".to_owned()),
             explicit_defaults: matches!(text(&row, 2).as_deref(), Some("1" | "ON")),
             collations: collations.map(|id| if id == 0 { utf8mb4_general_ci } else { id }),
+            auto_increment: [6, 7].map(|column| number(&row, column) as u16),
+            locale: locale_number(primary, &text(&row, 8).unwrap_or_default()).await?,
+            microseconds: number(&row, 9) as u32,
         })
     }
 
@@ -115,6 +130,8 @@ impl Session {
             (6, short("std")),
             (4, self.collations.iter().flat_map(|id| id.to_le_bytes()).collect()),
             (5, short(&self.time_zone)),
+            (3, self.auto_increment.iter().flat_map(|it| it.to_le_bytes()).collect()),
+            (7, self.locale.to_le_bytes().to_vec()),
         ];
         let account = shardline_model::account::AccountName::of(user);
         if (1..256).contains(&account.user.len()) {
@@ -124,8 +141,21 @@ impl Session {
             variables.push((16, vec![u8::from(self.explicit_defaults)]));
             variables.push((18, MYSQL_UTF8MB4.to_le_bytes().to_vec()));
         }
+        let code = if family == Family::Mysql { 13 } else { 128 };
+        variables.push((code, self.microseconds.to_le_bytes()[..3].to_vec()));
         variables.into_iter().flat_map(|(code, value)| [vec![code], value].concat()).collect()
     }
+}
+
+/// Finds a locale's number. No table lists them, but the variable accepts numbers too.
+async fn locale_number(primary: &mut Primary, name: &str) -> Result<u16, CdcError> {
+    for number in 0..LOCALES_MAX {
+        let sql = format!("SET lc_time_names = {number}; SELECT @@lc_time_names");
+        if primary.run(&sql).await?.text(0).is_some_and(|it| it.eq_ignore_ascii_case(name)) {
+            return Ok(number);
+        }
+    }
+    Err(CdcError::Invalid(format!("lc_time_names has the unknown value {name}")))
 }
 
 fn sql_mode_bits(modes: &str, family: Family) -> u64 {
@@ -144,13 +174,30 @@ impl ClusterBinlog {
     pub async fn log_change(&self, change: &SchemaChange, is_revert: bool) -> Result<(), CdcError> {
         let work = &change.work;
         // Without objects, a barrier is ordered with all transactions. A program may use any table.
-        let objects = change.objects.iter().filter(|_| !change.is_of_program()).cloned().collect();
+        let objects =
+            Vec::from_iter(change.objects.iter().filter(|_| !change.is_of_program()).cloned());
         let Some(logged) = &work.logged else { return Ok(()) };
         // A shadow table can be swapped in and out many times.
         let turn = work.shadow.as_ref().map(|_| change.since);
         let id = xxh3_64(format!("{} {turn:?}", change.id).as_bytes());
         if !is_revert {
-            return self.log(id, logged, &work.settings, objects).await;
+            let Some(statement) = logged.inexact_statement() else {
+                return self.log(id, logged, &work.settings, objects).await;
+            };
+            self.log(id, &statement, &work.settings, objects.clone()).await?;
+            let table = change.objects.iter().find_map(|it| match it {
+                SchemaObject::Table(database, name) if !is_index_table(name) => {
+                    Some(format!("{database}.{name}"))
+                }
+                _ => None,
+            });
+            // A replica shows only the first 64 characters.
+            let incident = Logged::Incident(format!(
+                "copy {} from the cluster: job {} changed rows in a way that no event describes",
+                table.unwrap_or_default(),
+                change.job
+            ));
+            return self.log(!id, &incident, &work.settings, objects).await;
         }
         let logged = match &work.back {
             Some(sql) => Logged::Statement { sql: sql.clone().into_bytes(), user: String::new() },
@@ -186,6 +233,9 @@ impl ClusterBinlog {
         let action = match logged {
             Logged::Incident(message) => Action::Incident(message.clone()),
             Logged::Statement { sql, user } => {
+                if let Some((_, time)) = settings.variables.iter().rfind(|it| it.0 == "timestamp") {
+                    markers.set_timestamp(time).await?;
+                }
                 let session = Session::read(markers.any_primary()?, settings).await?;
                 let variables = session.encode(self.identity(&binlog).family, user);
                 let is_alter =

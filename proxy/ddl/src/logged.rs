@@ -5,7 +5,7 @@ use shardline_lexer::{Lexer, SqlMode, TokenKind};
 use shardline_model::reserved_names::is_index_table;
 use shardline_model::{binlog::Logged, details::ROW_ID};
 use shardline_router::plan::{Ddl, DdlKind, TableName};
-use shardline_syntax::ddl::{AlterTable, splice};
+use shardline_syntax::ddl::{AlterSpec, AlterTable, AttributeKind, Column, splice};
 
 /// Returns the statement as a plain server accepts it; `None` if it changes an internal table.
 pub fn of_statement(ddl: &Ddl, mode: SqlMode, user: &str) -> Option<Logged> {
@@ -63,12 +63,23 @@ pub fn with_definer(sql: &[u8], mode: SqlMode, user: &str) -> Vec<u8> {
 }
 
 /// Sets ALGORITHM and LOCK to DEFAULT, and removes ONLINE. A server may be unable to run a change
-/// without the lock that a shadow table avoids.
+/// without the lock that a shadow table avoids. MySQL numbers rows as the shards do only with COPY.
 fn without_method(sql: &[u8], mode: SqlMode) -> Vec<u8> {
     let Some(alter) = AlterTable::parse(sql, mode) else { return sql.to_vec() };
+    let is_numbered =
+        |it: &Column| it.has(&AttributeKind::AutoIncrement) || it.type_name == "serial";
+    let copies = !mode.is_mariadb()
+        && alter
+            .specs
+            .iter()
+            .any(|spec| matches!(spec, AlterSpec::Add(it) if it.column().is_some_and(is_numbered)));
     let methods = alter.options().filter(|it| it.name == "ALGORITHM" || it.name == "LOCK");
-    let edits = methods.map(|option| (option.value_span.clone(), "DEFAULT"));
-    splice(sql, edits.chain(alter.online.clone().map(|span| (span, ""))))
+    let edits = methods.map(|option| {
+        let is_copy = copies && option.name == "ALGORITHM";
+        (option.value_span.clone(), if is_copy { "COPY" } else { "DEFAULT" })
+    });
+    let copy = copies.then_some((alter.specs_start..alter.specs_start, " ALGORITHM = COPY, "));
+    splice(sql, edits.chain(copy).chain(alter.online.clone().map(|span| (span, ""))))
 }
 
 #[cfg(test)]

@@ -62,6 +62,8 @@ pub struct SchemaChangeSpec {
     pub trial: Option<Trial>,
     /// What the cluster binlog gets.
     pub logged: Option<Logged>,
+    /// Whether a replica of the cluster binlog would compute other rows from that statement.
+    pub is_inexact: bool,
     /// The catalog changes.
     pub changes: Vec<Change>,
     /// Prerequisite tables, created first by separate schema changes.
@@ -96,9 +98,11 @@ impl SchemaChangeSpec {
             swap,
             shadow,
             logged,
+            is_inexact,
             summary,
             ..
         } = self;
+        let logged = if is_inexact { logged.map(Logged::inexact) } else { logged };
         let mut summary = summary.unwrap_or_else(|| String::from_utf8_lossy(&forward).into_owned());
         let cut = summary.floor_char_boundary(SUMMARY_BYTES_MAX);
         summary.truncate(cut);
@@ -179,6 +183,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         blocks_writes: None,
         trial: None,
         logged: None,
+        is_inexact: false,
         changes: Vec::new(),
         first: Vec::new(),
         behind: Vec::new(),

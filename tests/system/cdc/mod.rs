@@ -1,6 +1,7 @@
 //! Tests the cluster binlog with real replicas and tools.
 
 mod changes;
+mod computed_values;
 mod readers;
 mod topology;
 

@@ -173,7 +173,8 @@ fn merge(cluster: &Cluster, reads: &[usize]) -> Vec<Vec<(u8, u32)>> {
                 server: 1,
                 sequence: positions[lane] as u64,
             });
-            order.push(lane, Parsed { gtid, timestamp: 0, bytes: 1, entry });
+            order
+                .push(lane, Parsed { gtid, timestamp: 0, bytes: 1, entry, is_transactional: true });
         }
         while let Some((_, Output::Transaction(parts))) = order.next(&Catalog::default()) {
             merged.push(parts.iter().flatten().map(read).collect());

@@ -82,13 +82,15 @@ pub(super) async fn prepare(
         true => sql,
         false => super::row_order::with_copy_algorithm((&sql, &parse(&sql)?), numbered),
     };
-    let sql = &super::row_order::with_counter(
+    let counted = super::row_order::with_counter(
         &exec.shared,
         (catalog, old),
         (&sql, &parse(&sql)?),
         numbered,
     )
     .await?;
+    // A replica of the cluster binlog has another counter.
+    let (is_inexact, sql) = (counted != sql, &counted);
     let clauses = AlterClauses::of(&parse(sql)?);
     let (before, after) = (ShownTable::parse(&before), ShownTable::parse(&after));
     let columns = definition.columns.clone();
@@ -135,7 +137,8 @@ pub(super) async fn prepare(
     let back =
         difference.back.filter(|_| is_traceable && clauses.deleted_rows.is_none() && keeps_values);
     let user_variables = values::user_variables(exec, after.text);
-    let wanted = SchemaChangeSpec { back, user_variables, ..of_table(table, Some(old.id), sql) };
+    let wanted =
+        SchemaChangeSpec { back, user_variables, is_inexact, ..of_table(table, Some(old.id), sql) };
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
         Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {

@@ -61,6 +61,7 @@ impl Alteration<'_> {
         wanted: &mut SchemaChangeSpec,
     ) -> Result<(), Failure> {
         if self.until.is_some() {
+            wanted.is_inexact |= self.nondeterministic_column(exec, wanted).await?.is_some();
             return self.add_shadow(exec, wanted).await;
         }
         if wanted.online {
@@ -71,6 +72,8 @@ impl Alteration<'_> {
         if let Some(column) = self.nondeterministic_column(exec, wanted).await?
             && has_rows(&exec.shared, table, wanted).await?
         {
+            // The cluster binlog has the statement instead of those rows.
+            wanted.is_inexact = true;
             match self.shadow(exec, wanted).await? {
                 Ok(_) => return self.add_shadow(exec, wanted).await,
                 Err(reason) => forbid_replay(&exec.shared, column, &reason).await?,

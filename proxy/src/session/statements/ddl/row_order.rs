@@ -18,6 +18,7 @@ use shardline_ddl::{
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
+    details::ROW_ID,
     id::ShardId,
     replay,
     sql::quote_identifier,
@@ -40,9 +41,11 @@ pub(super) async fn needs_row_id(
         };
         key.is_unique && key.parts.iter().all(is_whole) && !key.line.contains(" USING HASH")
     };
-    if shown.has_engine("InnoDB")
-        && (shown.has_primary_key() || shown.keys().iter().any(is_clustered))
-    {
+    let has_order = shown.has_engine("InnoDB")
+        && (shown.has_primary_key() || shown.keys().iter().any(is_clustered));
+    // A replica of the cluster binlog lacks the row id.
+    let has_row_id = table.column(ROW_ID).is_some();
+    if has_order && !(has_row_id && changes.catalog.has_binlog()) {
         return Ok(false);
     }
     let Some((column, is_existing)) = affected_column(changes) else { return Ok(false) };
@@ -50,6 +53,10 @@ pub(super) async fn needs_row_id(
         return Ok(false);
     }
     if !has_rows(shared, table, wanted).await? {
+        return Ok(false);
+    }
+    if has_order {
+        wanted.is_inexact = true;
         return Ok(false);
     }
     let can_have_id = row_id::is_needed(shown.text)
