@@ -1,5 +1,5 @@
 //! Decides what a recovered metadata service starts with, from the surviving nodes and the shards.
-//! It only reads: `shardline_meta::recovery` writes the result.
+//! It only has replicas apply their relay logs: `shardline_meta::recovery` writes the result.
 
 mod checks;
 mod primaries;
@@ -9,6 +9,7 @@ use crate::catalog_copy::{
     holders, sequences,
     table::{self, CopyTable},
 };
+use futures_util::future::join_all;
 use servers::ShardServers;
 use shardline_admin::{
     exit::{ExitReason, Failure},
@@ -16,6 +17,8 @@ use shardline_admin::{
 };
 use shardline_config::{Seed, bootstrap};
 use shardline_failover::{
+    claim::Claim,
+    member::{Member, MemberError},
     record::{self, GroupRecord},
     witnesses,
 };
@@ -31,7 +34,7 @@ use shardline_model::{
     id::{Epoch, Incarnation},
 };
 use shardline_mysql::account::Account;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// The kinds of records that describe the lost processes, or that the copy does not keep current.
 const DISCARDED: [&str; 3] = ["distant-replicas", "staged-upgrade", "unsubscribed"];
@@ -52,6 +55,8 @@ pub(crate) struct RecoveryRequest {
     pub(crate) primaries: Vec<String>,
     /// The cluster to recover, if the servers have copies of several.
     pub(crate) cluster_id: Option<String>,
+    /// Whether the servers must be left as they are.
+    pub(crate) is_dry_run: bool,
 }
 
 /// What the operator must know before recovering.
@@ -63,10 +68,55 @@ pub(crate) struct RecoveryReport {
     pub(crate) losses: Vec<String>,
     /// Signs that the recovery would damage data.
     pub(crate) obstacles: Vec<String>,
+    /// The replicas whose relay logs have transactions that no server has applied.
+    unapplied: Vec<ServerAddress>,
 }
 
-/// Returns the metadata to restart with.
+/// Returns the metadata to restart with. A relay log may have the newest catalog, and a forced
+/// switchover would apply it later, so that the data would be ahead of the recovered catalog.
 pub(crate) async fn plan(
+    request: &RecoveryRequest,
+    nodes: &[NodeDirectory],
+) -> Result<(Metadata, RecoveryReport), Failure> {
+    let mut outcomes = BTreeMap::<String, Result<(), MemberError>>::new();
+    // Each round tries at least one more server, which a newer catalog may name.
+    loop {
+        let (metadata, mut report) = plan_from_applied(request, nodes).await?;
+        let untried = report.unapplied.iter().filter(|it| !outcomes.contains_key(&place(it)));
+        let untried = Vec::from_iter(untried.filter(|_| !request.is_dry_run));
+        if untried.is_empty() {
+            report.describe_relay_logs(outcomes);
+            return Ok((metadata, report));
+        }
+        let drained = untried.into_iter().map(async |address| {
+            let member = Member::new(address.clone(), request.account.clone());
+            let drained = async { Claim::without_metadata(member).await?.drain().await };
+            (place(address), drained.await)
+        });
+        outcomes.extend(join_all(drained).await);
+    }
+}
+
+impl RecoveryReport {
+    fn describe_relay_logs(&mut self, mut outcomes: BTreeMap<String, Result<(), MemberError>>) {
+        for name in self.unapplied.iter().map(place) {
+            let finding = format!("the relay log of {name} may have a newer catalog");
+            match outcomes.remove(&name) {
+                None => self.sources.push(format!("{finding}; the recovery applies it first")),
+                Some(Ok(())) => {
+                    self.obstacles.push(format!("{finding}, but it is a delayed replica"))
+                }
+                Some(Err(error)) => {
+                    self.obstacles.push(format!("{finding}, but cannot be applied: {error}"))
+                }
+            }
+        }
+        let applied = outcomes.into_iter().filter(|(_, outcome)| outcome.is_ok());
+        self.sources.extend(applied.map(|(name, _)| format!("{name} has applied its relay log")));
+    }
+}
+
+async fn plan_from_applied(
     request: &RecoveryRequest,
     nodes: &[NodeDirectory],
 ) -> Result<(Metadata, RecoveryReport), Failure> {

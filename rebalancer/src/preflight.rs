@@ -164,7 +164,7 @@ async fn check_existing_rows(
             format!("{} on the target", table.name),
             "the table already has rows with keys that are about to move here",
             format!(
-                "inspect them (SELECT ... WHERE {}), then delete them on the target",
+                "inspect them (SELECT ... WHERE {}); they may be the only copy, so save them before you delete them on the target",
                 table.rows.filter
             ),
         ));

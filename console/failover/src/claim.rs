@@ -4,7 +4,7 @@
 
 use crate::{
     SupervisorError,
-    member::{Member, ORDER_MAX, PAUSE},
+    member::{Member, MemberError, ORDER_MAX, PAUSE},
 };
 use shardline_base::chain;
 use shardline_meta_client::MetaClient;
@@ -140,6 +140,19 @@ impl Claim {
         // Confirm after locking: a process with a newer catalog must still revoke this claim.
         premise.confirm(meta).await?;
         Ok(Claim(member))
+    }
+
+    /// Claims a server whose metadata service is lost. No other holder's claim is revoked.
+    ///
+    /// # Errors
+    /// The server does not respond, or another process holds the claim.
+    pub async fn without_metadata(mut member: Member) -> Result<Self, MemberError> {
+        member.connect().await?;
+        member.pin();
+        match member.value(&format!("SELECT GET_LOCK({LOCK}, 0)")).await?.as_deref() {
+            Some("1") => Ok(Claim(member)),
+            Some(_) | None => Err(member.error("a proxy is reconfiguring it; stop every proxy")),
+        }
     }
 }
 

@@ -196,7 +196,10 @@ impl Claim {
 
     /// Like [`Self::apply_all`], but closes the sessions that block the SQL thread, and does not wait
     /// for a delay. What a delayed replica has received is known, and another may have all of that.
-    pub(super) async fn drain(&mut self) -> Result<(), MemberError> {
+    ///
+    /// # Errors
+    /// As [`Self::apply_all`].
+    pub async fn drain(&mut self) -> Result<(), MemberError> {
         let status = self.status().await?;
         if status.is_delaying() && !status.has_unread_relay_log() {
             return self.execute_translated("STOP SLAVE IO_THREAD").await;

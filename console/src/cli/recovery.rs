@@ -185,6 +185,7 @@ async fn recover(arguments: &RecoverArguments, target: RecoveryTarget) -> Result
         local,
         primaries: arguments.primary.clone(),
         cluster_id: arguments.cluster_id.clone(),
+        is_dry_run: arguments.consent.dry_run,
     };
     let (metadata, report) = metadata_recovery::plan(&request, &nodes).await?;
     for (title, lines) in [

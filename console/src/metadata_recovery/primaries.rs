@@ -84,6 +84,11 @@ pub(super) async fn resolve(
             continue;
         }
         let group = survey(shard, request, servers, report).await;
+        let is_applied =
+            |it: &Surveyed| group.iter().any(|other| other.status.history.contains(&it.stored));
+        report
+            .unapplied
+            .extend(group.iter().filter(|it| !is_applied(it)).map(|it| it.address.clone()));
         let is_named = |address: &ServerAddress| request.primaries.contains(&place(address));
         if let Some(at) = shard.replicas.iter().position(is_named) {
             if took_writes(&shard.replicas[at], shard, &group) {

@@ -329,6 +329,7 @@ mod slow {
         };
         signal("STOP", "s1-r1")?;
         sql::run(&mut client, &BANK[2..3]).await?;
+        sql::run(&mut client, &LATER).await?;
         let before = checksums(&mut client, "bank").await?;
 
         for server in ["s1-r2", "s1"] {
@@ -363,6 +364,7 @@ mod slow {
         ends_with(&cluster, 0, &["inspect", "data", "show"]).await?;
         let mut client = cluster.connect().await?;
         ensure!(checksums(&mut client, "bank").await? == before);
+        check_later_changes(&mut client).await?;
         sql::run(&mut client, &BANK[2..3]).await?;
         ensure!(sql::value(&mut client, count).await? == "30");
         Ok(())
