@@ -15,6 +15,7 @@ mod inventory;
 mod log_file;
 mod replay_check;
 mod retention;
+mod rivals;
 
 mod ansi_quotes;
 mod checked_json;

@@ -443,6 +443,30 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_copy_that_two_clusters_have_shared_has_no_latest_point() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        fixture.insert().await?;
+        fixture.cluster.process().terminate(LIMIT).await?;
+        let archive = fixture.archive().display().to_string();
+        let variables = fixture.bucket.variables();
+        let drill = UpCluster::start_with(&["--archive", &archive], None, &variables).await?;
+        json(&drill, &["cluster", "resume"]).await?;
+        json(&drill, &["backup", "archive", "set", "--copy-to", COPY]).await?;
+        wait::until("a successor's copy is recoverable", LIMIT, async || {
+            let latest = RecoveryPlan::find(&fixture.fetch().await?, None)?.at_ms();
+            ensure!(latest > RecoveryPlan::find(&fixture.archive(), None)?.at_ms());
+            Ok(())
+        })
+        .await?;
+
+        fixture.cluster.restart(&[]).await?;
+        fixture.insert().await?;
+        let found = RecoveryPlan::find(&fixture.fetch().await?, None).err();
+        ensure!(format!("{found:?}").contains("from two clusters"), "{found:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_hung_compute_node_stops_neither_archive_nor_backup() -> Result<()> {
         let mut fixture = Fixture::start_with(&["--shards", "2", "--compute", "1"], &[]).await?;
         fixture.insert().await?;

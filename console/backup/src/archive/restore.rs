@@ -13,7 +13,7 @@ use super::{
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
-    server_programs,
+    rivals, server_programs,
     tools::{LoginFile, Tool, Toolset},
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
@@ -130,6 +130,9 @@ impl RecoveryPlan {
     ) -> Result<Self, OperationError> {
         let mut error = OperationError::not_found("archive in", folder.display());
         let (mut found, mut hints) = (Vec::new(), Vec::new());
+        if target.is_none() {
+            rivals::refuse_overlap(&ArchiveDir::at(folder)?)?;
+        }
         for place in ArchiveDir::at(folder)?.generations() {
             // A recovery needs nothing from the header.
             match place.about() {
@@ -153,11 +156,7 @@ impl RecoveryPlan {
         while let Some((place, point)) = found.pop() {
             for (other, earlier) in &found {
                 if *earlier != point && other.last()?.at_ms > point.at_ms {
-                    let [one, other] = [&place, other].map(|it| it.root().display());
-                    let message =
-                        format!("{one} and {other} are from two clusters that ran at that time");
-                    return Err(OperationError::precondition("occupied", message)
-                        .hint("move the generation-* directories elsewhere, and name the archive that you want"));
+                    return Err(rivals::refusal(&place, other));
                 }
             }
             if target.is_none() {
