@@ -136,6 +136,15 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     ];
     sql::run(&mut client, &made).await?;
     ends_with(&source, 0, &["alarm", "rule", "set", "latency", "--enabled", "false"]).await?;
+    let file = source.dir().join("settings.yaml");
+    let settings = "settings: {read_consistency: strict}\nlimits: {sessions_max: 77}";
+    std::fs::write(
+        &file,
+        format!("apiVersion: shardline/v1\n{settings}\npolicies: {{failover: suggest}}"),
+    )?;
+    ends_with(&source, 0, &["apply", "-f", &file.to_string_lossy(), "--yes"]).await?;
+    ends_with(&source, 0, &["table", "retention", "--keep-hours", "720"]).await?;
+    sql::run(&mut client, &["ALTER USER root IDENTIFIED BY 'another secret'"]).await?;
     let id = back_up(&source).await?;
     let place = source.dir().join("backups").display().to_string();
 
@@ -147,6 +156,13 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     let again = [&start[..], &["--configuration", "--overwrite", "--yes"]].concat();
     let said = ends_with(&target, 0, &again).await?;
     ensure!(said.contains("left unchanged: account root"), "{said}");
+    ensure!(said.contains("account root needs no password"), "{said}");
+    let exported = ends_with(&target, 0, &["export"]).await?;
+    for line in ["read_consistency: strict", "sessions_max: 77", "failover: suggest"] {
+        ensure!(exported.contains(line), "{exported}");
+    }
+    let bin = ends_with(&target, 0, &["table", "recycled"]).await?;
+    ensure!(bin.contains("720"), "{bin}");
     let mut client = sql::connect(app()).await?;
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM shop.t").await? == "0");
     ensure!(sql::error_of(&mut client, "DELETE FROM shop.t").await? == 1142);

@@ -1,5 +1,5 @@
 //! The cluster configuration in a backup: SQL accounts and console users with password hashes,
-//! table rules, and alarm, schedule and approval settings. It uses the format of a data file.
+//! table rules, settings, limits and policies. It uses the format of a data file.
 
 use super::{
     manifest::PartEntry,
@@ -8,20 +8,25 @@ use super::{
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use shardline_admin::{
     error::OperationError,
-    records::{APPROVAL_POLICY, INSPECTION_SCHEDULE, RECEIVERS, RULE_SETTINGS, SCHEDULES},
+    records::{self, APPROVAL_POLICY, INSPECTION_SCHEDULE, RECEIVERS, RULE_SETTINGS, SCHEDULES},
 };
 use shardline_meta_client::{MetaClient, ProposeError};
 use shardline_model::{
     access::ConsoleUser,
     catalog::{Catalog, TableRule, User},
     change::Change,
+    recycle::{RecycleChange, RecyclePolicy},
+    supervision::FailoverPolicy,
+    version::Requires,
 };
 use std::io;
 
 /// The kinds of catalog records that hold settings rather than history.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 8] = [
+    records::SETTINGS,
     RULE_SETTINGS,
     RECEIVERS,
     SCHEDULES,
@@ -30,6 +35,13 @@ const SETTINGS: [&str; 7] = [
     shardline_policy::POLICIES,
     shardline_policy::RULES,
 ];
+/// The kind and names of the settings that are fields of the catalog. Earlier releases restore them
+/// as records, which nothing reads.
+const POLICY: &str = "policy";
+const FAILOVER: &str = "failover";
+const RECYCLE_BIN: &str = "recycle-bin";
+/// The settings that name hosts of the original.
+const HOST_SETTINGS: [&str; 2] = ["proxy_protocol_from", "traces_to"];
 const HEAD: &str = "INSERT INTO configuration (item) VALUES";
 
 /// One configuration item.
@@ -57,7 +69,49 @@ pub(super) fn items(catalog: &Catalog) -> Vec<Item> {
         })
     });
     let rules = (!catalog.rules.is_empty()).then(|| Item::Rules(catalog.rules.clone()));
-    accounts.chain(people).chain(rules).chain(settings).collect()
+    accounts.chain(people).chain(rules).chain(settings).chain(policies(catalog)).collect()
+}
+
+/// The policies that do not have their default.
+fn policies(catalog: &Catalog) -> impl Iterator<Item = Item> {
+    let (failover, bin) = (catalog.supervision.policy, catalog.recycle_bin.policy);
+    let all = [
+        (FAILOVER, failover != FailoverPolicy::default(), json!(failover)),
+        (RECYCLE_BIN, bin != RecyclePolicy::default(), json!(bin)),
+    ];
+    all.into_iter().filter(|(_, is_set, _)| *is_set).map(|(name, _, value)| Item::Setting {
+        kind: POLICY.to_owned(),
+        name: name.to_owned(),
+        text: value.to_string(),
+    })
+}
+
+/// The change that sets one of those.
+fn set_policy(name: &str, text: &str) -> Option<Change> {
+    match name {
+        FAILOVER => serde_json::from_str(text).ok().map(Change::SetFailoverPolicy),
+        RECYCLE_BIN => {
+            let policy = serde_json::from_str(text).ok()?;
+            Some(Change::Recycle(Requires, RecycleChange::SetPolicy(policy)))
+        }
+        _ => None,
+    }
+}
+
+/// Removes [`HOST_SETTINGS`] from the record of limits and settings, and adds a note for each.
+fn remove_hosts(text: &mut String, notes: &mut Vec<String>) {
+    let Ok(mut record) = serde_json::from_str::<Value>(text) else { return };
+    let Some(settings) = record.get_mut("settings").and_then(Value::as_object_mut) else { return };
+    let removed = HOST_SETTINGS.into_iter().filter(|name| settings.remove(*name).is_some());
+    notes
+        .extend(removed.map(|name| {
+            format!("setting {name} names hosts, and is not restored; apply it again")
+        }));
+    *text = record.to_string();
+}
+
+fn has_password(user: &User) -> bool {
+    !user.native_verifier.is_empty() || !user.sha2_verifier.is_empty() || user.ed25519_key.is_some()
 }
 
 /// Writes a backup's configuration file.
@@ -122,7 +176,22 @@ pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>
         OperationError::failed("configuration", format!("cannot read {}: {error}", part.file))
     })?;
     let (mut there, mut notes) = (Vec::new(), Vec::new());
-    for item in items {
+    for mut item in items {
+        match &mut item {
+            Item::Setting { kind, text, .. } if kind == records::SETTINGS => {
+                remove_hosts(text, &mut notes)
+            }
+            Item::Account(user)
+                if has_password(user)
+                    && meta.catalog().users.get(&user.name).is_some_and(|it| !has_password(it)) =>
+            {
+                notes.push(format!(
+                    "account {} needs no password in this cluster, unlike in the backup; set one with ALTER USER",
+                    user.name
+                ));
+            }
+            _ => {}
+        }
         let Some(change) = missing(item, &meta.catalog(), &mut there) else { continue };
         match meta.propose(change).await {
             Ok(_) => {}
@@ -155,6 +224,11 @@ fn missing(item: Item, catalog: &Catalog, there: &mut Vec<String>) -> Option<Cha
         }
         Item::Rules(rules) => {
             (!catalog.rules.is_empty(), "table rules".to_owned(), Change::SetRules(rules))
+        }
+        Item::Setting { kind, name, text } if kind == POLICY => {
+            let is_there = policies(catalog)
+                .any(|it| matches!(it, Item::Setting { name: own, .. } if own == name));
+            (is_there, format!("{kind} {name}"), set_policy(&name, &text)?)
         }
         Item::Setting { kind, name, text } => {
             let records = catalog.records.get(&kind);
