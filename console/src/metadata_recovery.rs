@@ -154,6 +154,16 @@ async fn plan_from_applied(
     }
     let lost =
         primaries::resolve(&mut metadata.catalog, request, &mut servers, &mut report).await?;
+    for shard in holders(&metadata.catalog).filter(|it| lost.contains_key(&it.id)) {
+        let silent =
+            shard.replicas.iter().chain([&shard.primary]).filter(|it| servers.get(it).is_err());
+        report.losses.extend(silent.map(|it| {
+            format!(
+                "catalog changes that reached only {}; start it first if it has its disk",
+                place(it)
+            )
+        }));
+    }
     checks::run(&metadata.catalog, &lost, &mut servers, &mut report).await?;
     for survivor in &survivors {
         metadata.incarnations.extend(&survivor.latest.incarnations);
@@ -234,13 +244,6 @@ async fn read_copy(
         servers.newest(&id).filter(|it| Some(*it) > newest.as_ref().map(|it| it.epoch))
     {
         report.obstacles.push(format!("the newest copy, of epoch {}, cannot be read", stored.0));
-    }
-    if let Some(copy) = newest.as_ref().map(|it| request.relocated(it)).transpose()? {
-        for shard in holders(&copy).filter(|shard| servers.get(&shard.primary).is_err()) {
-            report
-                .losses
-                .push(format!("catalog changes that reached only {}", place(&shard.primary)));
-        }
     }
     Ok(newest)
 }
