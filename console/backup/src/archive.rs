@@ -13,6 +13,7 @@ pub mod tools;
 
 mod inventory;
 mod log_file;
+mod lost_tables;
 mod replay_check;
 mod retention;
 mod rivals;

@@ -6,6 +6,7 @@ use super::{
     directory::ArchiveDir,
     dump::{DumpSource, check, discard, dump},
     follow::{Follower, has_transactions, position, server_id},
+    lost_tables,
     points::now_ms,
     record::{BaseDump, BinlogRun, DumpFormat},
     replay_check::reaches_head,
@@ -74,6 +75,8 @@ struct Failure {
     message: String,
     at: Instant,
     delay: Duration,
+    /// The number of failures in a row.
+    count: usize,
 }
 
 /// The server that is dumped.
@@ -108,9 +111,10 @@ impl DumpScheduler {
                 if state.failure.as_ref().is_none_or(|it| it.at.elapsed() >= it.delay) {
                     let delay =
                         state.failure.as_ref().map_or(RETRY_MIN, |it| RETRY_MAX.min(2 * it.delay));
+                    let count = state.failure.as_ref().map_or(1, |it| it.count + 1);
                     state.failure = self.keep_up(shard, state).await.err().map(|error| {
                         tracing::warn!(%shard, %error, "cannot dump shard into the archive");
-                        Failure { message: error.message, at: Instant::now(), delay }
+                        Failure { message: error.message, at: Instant::now(), delay, count }
                     });
                 }
 
@@ -146,7 +150,8 @@ impl DumpScheduler {
             if !self.is_current(&shard, run).await? {
                 return Ok(());
             }
-            self.add_dump(&shard, run, newest.is_none()).await?;
+            let failures = state.failure.as_ref().map_or(0, |it| it.count);
+            self.add_dump(&shard, run, newest.is_none(), failures).await?;
         }
         *state = ShardDumps {
             checked: Some(run.number),
@@ -186,6 +191,7 @@ impl DumpScheduler {
         &self,
         shard: &Shard,
         run: &BinlogRun,
+        failures: usize,
     ) -> Result<Source, OperationError> {
         let catalog = Catalog::clone(&self.meta.catalog());
         Server::connect_primary(shard, &self.account).await?.refuse_binlog_filter(&catalog).await?;
@@ -201,10 +207,26 @@ impl DumpScheduler {
         let is_local = |it: &ServerAddress| {
             it.socket.as_ref().is_some_and(|socket| Path::new(socket).exists())
         };
-        let local = servers.iter().position(|it| self.files && is_local(it));
-        let address = servers[local.unwrap_or(0)].clone();
-        let server = Server::connect(&shard.name, &address, &self.account).await?;
-        Ok(Source { address, server, is_local: local.is_some() })
+        servers.sort_by_key(|it| !(self.files && is_local(it)));
+        // A server with a damaged page would fail every time.
+        let count = servers.len();
+        servers.rotate_left(failures % count);
+        let mut reasons = Vec::new();
+        for address in servers {
+            let connect = || Server::connect(&shard.name, address, &self.account);
+            let Some(table) = lost_tables::find(connect().await?, &self.meta, shard.id).await?
+            else {
+                let is_local = self.files && is_local(address);
+                return Ok(Source { address: address.clone(), server: connect().await?, is_local });
+            };
+            reasons.push(format!("{} lacks {table}", place(address)));
+        }
+        let message = format!(
+            "no server of shard {} can be dumped: {}; restore or drop that table",
+            shard.name,
+            reasons.join(", ")
+        );
+        Err(OperationError::precondition("damaged", message))
     }
 
     /// Whether a replica replicates, and has reached the archived binlog.
@@ -230,9 +252,10 @@ impl DumpScheduler {
         shard: &Shard,
         run: &BinlogRun,
         is_first: bool,
+        failures: usize,
     ) -> Result<(), OperationError> {
         let (id, began_ms) = (shard.id, self.place.next_dump(shard.id, now_ms()));
-        let mut source = self.choose_source(shard, run).await?;
+        let mut source = self.choose_source(shard, run, failures).await?;
         let kit = Toolset::of(&mut source.server).await?;
         let is_physical =
             source.is_local && can_copy_files(&mut source.server, kit.dialect).await?;
