@@ -10,6 +10,7 @@ pub mod spec;
 mod key;
 mod units;
 
+mod surviving_copy;
 mod table;
 
 mod batch;

@@ -1,7 +1,7 @@
 //! Deletes the moving rows from one server in small chunks: from the source after a move finishes,
 //! or from the target after it is cancelled. Its transactions are tagged as the move's own, so that
 //! no change stream replicates them. Each commits only while the other server serves: once that has
-//! failed, these rows may be the last copy.
+//! failed, these rows may be the last copy. So they may if it cannot read its own.
 
 use crate::{
     error::{MoveError, Side},
@@ -11,6 +11,7 @@ use crate::{
     session::{Session, WRITING},
     spec::MoveSpec,
     state::{self, FlowStateSql},
+    surviving_copy,
     table::Table,
 };
 use shardline_replicate::{chunk::Chunker, key::KeyRange};
@@ -39,8 +40,17 @@ pub(crate) async fn purge(
     session.one(WHAT, &names.begin_purge()).await?;
     LockRetry::begin(&mut session).await?;
     for table in read_tables(&mut session, side, spec).await? {
-        let mut chunker = Chunker::new(&table.rows, Vec::new());
+        let (mut chunker, mut is_owner_read) = (Chunker::new(&table.rows, Vec::new()), false);
         while let Some(range) = chunker.next(&mut session, ROWS).await? {
+            if !is_owner_read {
+                let first = format!("{} LIMIT 1", table.rows.select("1", &range));
+                if session.one(WHAT, &first).await?.rows.is_empty() {
+                    owner.require_writable().await?;
+                    continue;
+                }
+                surviving_copy::read(&mut owner, &table.sql_name, &table.rows, u64::MAX).await?;
+                is_owner_read = true;
+            }
             let begun = std::time::Instant::now();
             let rows = purge_chunk(&mut session, &mut owner, names, &table, &range).await?;
             gone.fetch_add(rows, Ordering::Relaxed);

@@ -17,6 +17,7 @@ use crate::{
     progress::ProgressCounters,
     session::{Session, WRITING},
     state::{self, Direction},
+    surviving_copy,
     table::Table,
 };
 use shardline_binlog::{
@@ -34,7 +35,7 @@ use shardline_model::{
 };
 use shardline_mysql::account::Endpoint;
 use shardline_replicate::verify::virtual_index::{SAMPLE_ROWS, is_from_other_zone};
-use shardline_replicate::{checkpoint::CopyProgress, copy::Copier};
+use shardline_replicate::{checkpoint::CopyProgress, chunk::KeyedTable, copy::Copier};
 use std::{
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
@@ -318,6 +319,23 @@ impl ShardLink {
         statements
     }
 
+    /// Fails if the unused table has rows, and the live one cannot be read. For an incomplete copy it
+    /// reads only the beginning, so that a cancellation stays quick.
+    async fn read_live_table(&self, session: &mut Session) -> Result<(), MoveError> {
+        let copied = flow::read_copy_progress(session, &self.job.names, 1).await?;
+        let Some(copied) = copied.first().filter(|it| it.done || it.rows > 0) else {
+            return Ok(());
+        };
+        let (table, name) = (&self.job.table, self.job.sql_name());
+        match KeyedTable::read(session, &table.database, &table.name).await? {
+            Some(rows) => {
+                let chunks_max = if copied.done { u64::MAX } else { 1 };
+                surviving_copy::read(session, &name, &rows, chunks_max).await
+            }
+            None => Err(surviving_copy::unreadable(&name, &"it is missing, or has no primary key")),
+        }
+    }
+
     /// Deletes the copy's state, so that it starts again. Also drops the table that is not in use.
     pub(crate) async fn clear(&mut self) -> Result<(), MoveError> {
         const WHAT: &str = "dropping the unused table";
@@ -327,6 +345,7 @@ impl ShardLink {
         let mut session = self.take_session().await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
+        self.read_live_table(&mut session).await?;
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         let (new, old) = self.job.versions(Direction::Forward);
         let dropped = dropped_values::table(&self.job);

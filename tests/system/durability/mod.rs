@@ -30,6 +30,7 @@ mod large_transaction;
 mod lenient_tables;
 mod lost_primary;
 mod lost_tables;
+mod lost_tablespaces;
 mod metadata;
 mod metadata_images;
 mod missed_schema_changes;

@@ -12,6 +12,7 @@ use shardline_failover::{
     member::{Member, MemberError},
     probe::ServerStatus,
     provision::{USER_TABLES, needs_copy, provision},
+    readable,
     record::GroupRecord,
     switchover::is_called,
 };
@@ -375,6 +376,8 @@ impl Topology {
         if let Some(local) = self.local.get().filter(|local| local.runs(&address)) {
             let label = format!("{}-{}", shard.name, place(&address));
             let clock = RetentionClock::of(&self.control.catalog());
+            let is_redundant =
+                is_redundant && readable::is_complete(self.member(&shard.primary)).await;
             let keep_in =
                 (!is_redundant).then(|| local.saved_data().create(&label, clock)).transpose()?;
             local.remove_replica(&address, keep_in.as_deref()).await?;
@@ -459,7 +462,7 @@ impl Topology {
         Claim::new(self.member(server), &Premise::new(shard, None), &self.control.meta).await
     }
 
-    fn member(&self, address: &ServerAddress) -> Member {
+    pub(super) fn member(&self, address: &ServerAddress) -> Member {
         Member::new(address.clone(), self.control.account.clone())
     }
 }

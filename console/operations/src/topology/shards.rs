@@ -186,12 +186,22 @@ impl Topology {
             }
         };
         self.control.wait_for_acknowledgement(epoch).await?;
-        if let Some(local) = self.local.get() {
+        if let Some(local) = self.local.get().filter(|it| it.runs_shard(&view.name)) {
+            let is_redundant =
+                is_checked && (catalog.is_compute_node(id) || self.has_readable_copies().await);
             local
-                .remove(&view.name, !is_checked, RetentionClock::of(&self.control.catalog()))
+                .remove(&view.name, !is_redundant, RetentionClock::of(&self.control.catalog()))
                 .await?;
         }
         Ok(view)
+    }
+
+    /// Whether one shard reads all of its tables, and with them a copy of each broadcast table.
+    async fn has_readable_copies(&self) -> bool {
+        let catalog = self.control.catalog();
+        let first = catalog.open_shards().first().map(|id| catalog.shards[id].primary.clone());
+        let Some(primary) = first else { return false };
+        shardline_failover::readable::is_complete(self.member(&primary)).await
     }
 }
 
