@@ -44,7 +44,7 @@ mod expiry;
 mod failover;
 pub mod forced;
 pub mod provision;
-pub mod readable;
+mod readable;
 mod rebuild;
 mod salvage;
 mod saved_rows;

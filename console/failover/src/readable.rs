@@ -1,4 +1,4 @@
-//! Reads all of a primary's rows before another copy is erased. Its GTIDs do not show a damaged page.
+//! Reads all of a primary's rows before a rebuild erases another copy. Its GTIDs do not show a damaged page.
 
 use crate::member::Member;
 use shardline_admin::error::OperationError;
@@ -19,11 +19,6 @@ pub(super) enum Coverage {
     Complete,
     /// DDL kept it from reading some.
     Partial,
-}
-
-/// Whether the primary has just read all of its tables.
-pub async fn is_complete(primary: Member) -> bool {
-    check(primary).await.is_ok_and(|it| it == Coverage::Complete)
 }
 
 /// Fails if the primary cannot read one of its tables.

@@ -225,13 +225,6 @@ impl GroupRecord {
         self.is_verified(primary) || (is_new && !primary.read_only)
     }
 
-    /// Whether `primary` provably has every transaction of the replica `name`.
-    pub fn is_redundant(&self, name: &str, replica: &ServerStatus, primary: &ServerStatus) -> bool {
-        self.may_serve(primary)
-            && self.server(name).is_consistent()
-            && primary.history.contains(&replica.received())
-    }
-
     /// The record of a server of the current topology.
     pub(crate) fn server(&self, name: &str) -> &ServerRecord {
         &self.servers[name]

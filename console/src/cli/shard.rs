@@ -46,7 +46,7 @@ pub(super) async fn run(verb: &ShardVerb) -> Result<(), Failure> {
             if arguments.consent.dry_run {
                 let shard: ShardView = api.get(&format!("/api/v1/shards/{name}/removal")).await?;
                 println!(
-                    "would remove {name} ({}) from the catalog and delete its local server",
+                    "would remove {name} ({}) from the catalog and stop its local server",
                     shard.address
                 );
                 return Ok(());

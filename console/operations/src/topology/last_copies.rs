@@ -65,12 +65,12 @@ impl Topology {
             .hint("retry when it serves; see `shardline shard journal`"))
     }
 
-    /// Returns false if the shard's server could not be checked.
+    /// A server that does not respond is not checked.
     pub(super) async fn refuse_last_copies(
         &self,
         catalog: &Catalog,
         shard: &Shard,
-    ) -> Result<bool, OperationError> {
+    ) -> Result<(), OperationError> {
         let recycled = catalog.recycle_bin.tables.iter().filter(|it| needs(it, shard.id, catalog));
         let names: Vec<_> =
             recycled.map(|it| format!("{}.{}", it.table.database, it.table.name)).collect();
@@ -79,7 +79,7 @@ impl Topology {
         refuse(shard, "some rows of these tables in the recycle bin", &names, hint)?;
         // A server that is gone for good must remain removable.
         let Ok(mut server) = self.control.server(&shard.name, &shard.primary).await else {
-            return Ok(false);
+            return Ok(());
         };
         // Only a server that this process runs loses its files.
         if self.local.get().is_some() && shard.primary.socket.is_some() {
@@ -106,7 +106,7 @@ impl Topology {
                 refuse(shard, "the decisions of these unfinished transactions", &xids, hint)?;
             }
         }
-        Ok(true)
+        Ok(())
     }
 }
 

@@ -12,7 +12,6 @@ use shardline_failover::{
     member::{Member, MemberError},
     probe::ServerStatus,
     provision::{USER_TABLES, needs_copy, provision},
-    readable,
     record::GroupRecord,
     switchover::is_called,
 };
@@ -343,7 +342,7 @@ impl Topology {
         let shard = named(&self.control.catalog(), name)?.clone();
         let address = self.replica_to_remove(&shard, &request.replica)?;
         let mut replica = self.member(&address);
-        let is_redundant = self.check_removal(&shard, &mut replica, request).await?;
+        self.check_removal(&shard, &mut replica, request).await?;
         let from = shard.replicas.clone();
         let to: Vec<_> = from.iter().filter(|one| **one != address).cloned().collect();
         let after = Shard { replicas: to.clone(), ..Shard::clone(&shard) };
@@ -376,22 +375,20 @@ impl Topology {
         if let Some(local) = self.local.get().filter(|local| local.runs(&address)) {
             let label = format!("{}-{}", shard.name, place(&address));
             let clock = RetentionClock::of(&self.control.catalog());
-            let is_redundant =
-                is_redundant && readable::is_complete(self.member(&shard.primary)).await;
-            let keep_in =
-                (!is_redundant).then(|| local.saved_data().create(&label, clock)).transpose()?;
-            local.remove_replica(&address, keep_in.as_deref()).await?;
+            // Equal GTIDs do not prove that the primary's files are intact.
+            let keep_in = local.saved_data().create(&label, clock)?;
+            local.remove_replica(&address, Some(&keep_in)).await?;
         }
         self.shard(name).await
     }
 
-    /// Checks that a replica may be removed. Returns whether the primary provably has all its data.
+    /// Checks that a replica may be removed.
     async fn check_removal(
         &self,
         shard: &Shard,
         replica: &mut Member,
         request: &RemoveReplicaRequest,
-    ) -> Result<bool, OperationError> {
+    ) -> Result<(), OperationError> {
         let record = GroupRecord::of(&self.control.catalog(), shard);
         let status = replica.status().await;
         let primary = self.member(&shard.primary).status().await;
@@ -406,21 +403,14 @@ impl Topology {
                 let problem = "a distributed transaction is unresolved, and its compensation may need this replica's binary log";
                 let refusal = OperationError::precondition("refused", problem)
                     .hint("resolve it first (shardline txn list), or use --force");
-                if request.force { Ok(false) } else { Err(refusal) }
+                if request.force { Ok(()) } else { Err(refusal) }
             }
-            (Ok(status), Ok(primary)) => {
-                // If their rows or tables differ, the primary may be the damaged one.
-                let (catalog, name) = (self.control.catalog(), place(&replica.address));
-                let on_primary = self.member(&shard.primary).table_names().await?;
-                Ok(record.is_redundant(&name, &status, &primary)
-                    && !shardline_failover::differing::differs(&catalog, shard, &name)
-                    && replica.table_names().await?.missing_in(&on_primary, &catalog).is_none())
-            }
+            (Ok(_), Ok(_)) => Ok(()),
             (_, Err(error)) if shard.replicas.len() == 1 => {
                 Err(OperationError::precondition("unreachable", error.to_string())
                     .hint(PROMOTE_FIRST))
             }
-            _ if request.force => Ok(false),
+            _ if request.force => Ok(()),
             (_, Err(error)) | (Err(error), _) => {
                 Err(OperationError::precondition("unreachable", error.to_string()).hint(
                     "the replica and the primary must both be reachable, because the replica may \
@@ -462,7 +452,7 @@ impl Topology {
         Claim::new(self.member(server), &Premise::new(shard, None), &self.control.meta).await
     }
 
-    pub(super) fn member(&self, address: &ServerAddress) -> Member {
+    fn member(&self, address: &ServerAddress) -> Member {
         Member::new(address.clone(), self.control.account.clone())
     }
 }

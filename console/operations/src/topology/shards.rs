@@ -136,8 +136,7 @@ impl Topology {
         self.shard(name).await
     }
 
-    /// Returns whether the shard's server is known to have no last copy.
-    async fn check_removable(&self, name: &str) -> Result<bool, OperationError> {
+    async fn check_removable(&self, name: &str) -> Result<(), OperationError> {
         let catalog = self.control.catalog();
         let shard = named(&catalog, name)?;
         if catalog.shards.len() == 1 {
@@ -149,11 +148,10 @@ impl Topology {
                 .hint(format!("drain it first: shardline shard drain {name}")));
         }
         if catalog.is_joining(shard.id) {
-            return Ok(true);
+            return Ok(());
         }
-        let is_checked = self.refuse_last_copies(&catalog, shard).await?;
-        self.control.check_release_from_binlog(shard.id).await?;
-        Ok(is_checked)
+        self.refuse_last_copies(&catalog, shard).await?;
+        self.control.check_release_from_binlog(shard.id).await
     }
 
     /// Removes an empty shard, and its server if this process started it.
@@ -164,7 +162,7 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
-        let is_checked = self.check_removable(name).await?;
+        self.check_removable(name).await?;
         let view = self.shard(name).await?;
         let id = ShardId(view.id);
         let catalog = self.control.catalog();
@@ -186,22 +184,14 @@ impl Topology {
             }
         };
         self.control.wait_for_acknowledgement(epoch).await?;
-        if let Some(local) = self.local.get().filter(|it| it.runs_shard(&view.name)) {
-            let is_redundant =
-                is_checked && (catalog.is_compute_node(id) || self.has_readable_copies().await);
+        if let Some(local) = self.local.get() {
+            // Nothing proves that the other copies of its broadcast tables are intact.
+            let keeps_data = !catalog.is_joining(id);
             local
-                .remove(&view.name, !is_redundant, RetentionClock::of(&self.control.catalog()))
+                .remove(&view.name, keeps_data, RetentionClock::of(&self.control.catalog()))
                 .await?;
         }
         Ok(view)
-    }
-
-    /// Whether one shard reads all of its tables, and with them a copy of each broadcast table.
-    async fn has_readable_copies(&self) -> bool {
-        let catalog = self.control.catalog();
-        let first = catalog.open_shards().first().map(|id| catalog.shards[id].primary.clone());
-        let Some(primary) = first else { return false };
-        shardline_failover::readable::is_complete(self.member(&primary)).await
     }
 }
 
