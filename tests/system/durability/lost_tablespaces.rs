@@ -83,6 +83,11 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn the_archive_dumps_a_server_that_has_the_table() -> Result<()> {
+        recover_without(&[("s1-r1", "b.ibd"), ("s1-r1", "b.frm")], &[]).await?;
+        recover_without(&[("s1-r1", "b.ibd")], &["--files"]).await
+    }
+
+    async fn recover_without(files: &[(&str, &str)], options: &[&str]) -> Result<()> {
         let mut cluster = start(&["--shards", "1", "--replicas", "1"]).await?;
         let count = "SELECT COUNT(*) FROM d.b";
         wait::until("the replica has the rows", HANG, async || {
@@ -90,8 +95,8 @@ mod slow {
             Ok(())
         })
         .await?;
-        lose(&mut cluster, &[("s1-r1", "b.ibd"), ("s1-r1", "b.frm")]).await?;
-        json(&cluster, &["backup", "archive", "set"]).await?;
+        lose(&mut cluster, files).await?;
+        json(&cluster, &[&["backup", "archive", "set"], options].concat()).await?;
         let archive = cluster.dir().join("backups/archive");
         wait::until("there is a dump", HANG, async || Ok(RecoveryPlan::find(&archive, None)?))
             .await?;

@@ -10,8 +10,8 @@ use shardline_model::{
     sql::quote_qualified,
 };
 
-/// The errors for a missing definition, and for a missing tablespace on MariaDB and on MySQL.
-const MISSING: [&str; 3] = ["1146", "1932", "1812"];
+/// The errors for a missing definition, and for a missing or damaged tablespace.
+const MISSING: [&str; 6] = ["1146", "1030", "1712", "1812", "1877", "1932"];
 
 /// Whether every server of the shard has the table, once it has applied the primary's transactions.
 fn is_required(catalog: &Catalog, shard: ShardId, table: &Table) -> bool {
