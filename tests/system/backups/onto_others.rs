@@ -140,7 +140,9 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     let settings = "settings: {read_consistency: strict}\nlimits: {sessions_max: 77}";
     std::fs::write(
         &file,
-        format!("apiVersion: shardline/v1\n{settings}\npolicies: {{failover: suggest}}"),
+        format!(
+            "apiVersion: shardline/v1\n{settings}\npolicies: {{failover: suggest, sql_audit: {{logins: true}}}}"
+        ),
     )?;
     ends_with(&source, 0, &["apply", "-f", &file.to_string_lossy(), "--yes"]).await?;
     ends_with(&source, 0, &["table", "retention", "--keep-hours", "720"]).await?;
@@ -158,7 +160,9 @@ async fn accounts_and_settings_come_back_where_they_are_wanted() -> Result<()> {
     ensure!(said.contains("left unchanged: account root"), "{said}");
     ensure!(said.contains("account root needs no password"), "{said}");
     let exported = ends_with(&target, 0, &["export"]).await?;
-    for line in ["read_consistency: strict", "sessions_max: 77", "failover: suggest"] {
+    for line in
+        ["read_consistency: strict", "sessions_max: 77", "failover: suggest", "logins: true"]
+    {
         ensure!(exported.contains(line), "{exported}");
     }
     let bin = ends_with(&target, 0, &["table", "recycled"]).await?;

@@ -37,7 +37,7 @@ const SETTINGS: [&str; 8] = [
 ];
 /// The kind and names of the settings that are fields of the catalog. Earlier releases restore them
 /// as records, which nothing reads.
-const POLICY: &str = "policy";
+const POLICY: &str = "catalog-policy";
 const FAILOVER: &str = "failover";
 const RECYCLE_BIN: &str = "recycle-bin";
 /// The settings that name hosts of the original.
