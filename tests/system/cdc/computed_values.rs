@@ -39,6 +39,12 @@ async fn a_replica_has_equal_rows_or_stops() -> Result<()> {
     sql::run(&mut client, &["BEGIN", "UPDATE copies SET v = v + 1", "COMMIT"]).await?;
     replica.compare(&mut client, "d").await?;
 
+    if !is_mysql() {
+        // A parallel replica stops at an incident before its workers have applied what precedes it.
+        replica
+            .run(&["STOP SLAVE", "SET GLOBAL slave_parallel_threads = 0", "START SLAVE"])
+            .await?;
+    }
     let mut own = replica.server.connect().await?;
     for (columns, alter) in [
         ("a INT, b INT", "ALTER TABLE t ADD c INT AUTO_INCREMENT PRIMARY KEY"),
