@@ -20,6 +20,16 @@ async fn they_delete_nothing_if_they_fail_and_keep_global_indexes_exact() -> Res
         "INSERT INTO t VALUES (1, 0, 1, 1), (2, 0, 2, 2), (3, 0, 3, 3), (4, 0, 4, 4)",
     ];
     sql::run(&mut client, &setup).await?;
+    let referenced = [
+        "CREATE TABLE parent (id INT PRIMARY KEY) BROADCAST",
+        "CREATE DATABASE other",
+        "CREATE TABLE other.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES d.parent (id))",
+    ];
+    sql::run(&mut client, &referenced).await?;
+    let refusal = sql::error_of(&mut client, "DROP DATABASE d").await?;
+    ensure!(refusal == if is_mysql() { 3730 } else { 1451 });
+    ensure!(read(&mut client, "w").await? == "1,2,3,4");
+
     let mut failing = vec!["ALTER TABLE t DROP w, ADD w INT, ADD x INT, ADD UNIQUE (same)"];
     // MySQL has no ALTER IGNORE.
     failing.extend((!is_mysql()).then_some("ALTER IGNORE TABLE t ADD UNIQUE (same), ADD x INT"));

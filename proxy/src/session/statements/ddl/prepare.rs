@@ -9,12 +9,12 @@ use crate::cluster::schema_change::unlogged_settings::with_defaults;
 use crate::{
     cluster::{peers::PEER_USER, schema::full_name},
     error::{SqlError, failure::Failure},
-    session::Session,
+    session::{Session, pipeline::row_by_row::checks_foreign_keys},
 };
 use shardline_ddl::key_changes::Widening;
 pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, Database},
     change::Change,
     id::{ShardId, TableId},
     schema::{ApplyDetection, SchemaObject},
@@ -43,6 +43,29 @@ pub(super) enum PreparedDdl {
 
 /// Placeholder for the collation that the servers report once they have created the database.
 const UNKNOWN_COLLATION: &str = "utf8mb4_general_ci";
+
+/// Refuses to drop a database that a foreign key of another one references. MariaDB would drop its
+/// other tables before it fails, and so on the first shard alone.
+fn refuse_outside_children(
+    catalog: &Catalog,
+    database: &Database,
+    mode: SqlMode,
+) -> Result<(), SqlError> {
+    let outside = catalog.tables().filter(|it| it.database != database.name);
+    for (child, key) in outside.flat_map(|it| it.foreign_keys().iter().map(move |key| (it, key))) {
+        if key.parent_database == database.name && database.tables.contains_key(&key.parent_table) {
+            let text = format!(
+                "Cannot drop table '{}' referenced by a foreign key constraint '{}' on table '{}.{}'; \
+                 drop that constraint first",
+                key.parent_table, key.name, child.database, child.name
+            );
+            let (number, state) =
+                if mode.is_mariadb() { (1451, b"23000") } else { (3730, b"HY000") };
+            return Err(SqlError::from_server(number, *state, text.into_bytes()));
+        }
+    }
+    Ok(())
+}
 
 pub(super) async fn prepared(
     session: &mut Session,
@@ -73,6 +96,9 @@ pub(super) async fn prepared(
                 session.exists_already(*if_exists, SqlError::no_database_to_drop(name))?;
                 return Ok(PreparedDdl::Answered);
             };
+            if checks_foreign_keys(&session.exec) {
+                refuse_outside_children(catalog, found, session.exec.mode)?;
+            }
             SchemaChangeSpec {
                 tables: found.tables.values().map(|table| table.id).collect(),
                 told: ApplyDetection::Again(vec![super::NO_DATABASE_TO_DROP]),
