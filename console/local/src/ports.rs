@@ -7,7 +7,8 @@ use std::{
     fmt,
     fs::{self, File, TryLockError},
     io::ErrorKind,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, Shutdown, TcpListener, TcpStream},
+    os::fd::OwnedFd,
     path::Path,
 };
 
@@ -92,9 +93,7 @@ pub struct ReservedPorts {
 impl ReservedPorts {
     /// Reserves a loopback port if it is free, and returns whether it was.
     pub fn reserve(&mut self, port: u16) -> bool {
-        let lock = self
-            .lock(port, false)
-            .filter(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok());
+        let lock = self.lock(port, false).filter(|_| try_bind(port).is_ok());
         lock.map(|lock| self.held.insert(port, lock)).is_some()
     }
 
@@ -107,8 +106,8 @@ impl ReservedPorts {
         let last = wanted.port.saturating_add(PORTS_TRIED_MAX);
         for port in wanted.port..=last {
             if let Some(lock) = self.lock(port, wanted.pinned) {
-                match TcpListener::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port))) {
-                    Ok(_) => {
+                match try_bind(port) {
+                    Ok(()) => {
                         self.held.insert(port, lock);
                         return Ok(port);
                     }
@@ -127,7 +126,10 @@ impl ReservedPorts {
 
     /// Releases a reserved port.
     pub fn release(&mut self, port: u16) {
-        self.held.remove(&port);
+        // Closing is not enough while a forked child, which has not called exec yet, shares the file.
+        if let Some(Some(file)) = self.held.remove(&port) {
+            drop(file.unlock());
+        }
     }
 
     /// Locks a port. `None` if this cluster has reserved it, or another has and it is not pinned.
@@ -148,6 +150,13 @@ impl ReservedPorts {
             Err(_) => Some(None),
         }
     }
+}
+
+/// Checks that a loopback port can be bound, and frees it even if a forked child shares the socket.
+fn try_bind(port: u16) -> std::io::Result<()> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+    drop(TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both));
+    Ok(())
 }
 
 /// Returns the process listening on a local TCP port, if `/proc` shows it to this user.
@@ -239,6 +248,7 @@ mod tests {
         let next = one.choose(wanted(port)).expect("free");
         assert!(next > port);
         assert!(other.choose(wanted(port)).expect("free") > next);
+        let _inherited = one.held[&port].as_ref().expect("a lock").try_clone().expect("a copy");
         one.release(port);
         assert_eq!(other.choose(wanted(port)).expect("free"), port);
     }
