@@ -21,6 +21,7 @@ mod relocate;
 
 mod applied;
 mod drive;
+mod partial_drop;
 mod progress;
 pub(crate) mod takeover;
 
@@ -109,13 +110,15 @@ pub(crate) fn begin(
 fn spawn(
     shared: &Arc<Shared>,
     job: RunningJob<MoveId>,
-    drive: SchemaChangeDriver,
+    mut drive: SchemaChangeDriver,
     told: oneshot::Sender<SchemaChangeResult>,
 ) {
     shared.schema_changes.background.spawn(async move {
+        drive.reply = Some(told);
         let ended = drive.run().await;
-        drop(job);
+        let reply = drive.reply.take();
+        drop((drive, job));
         // The session may be gone.
-        let _ = told.send(ended);
+        let _ = reply.map(|it| it.send(ended));
     });
 }

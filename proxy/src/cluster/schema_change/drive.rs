@@ -8,6 +8,7 @@ use super::{
     applied::Attempts,
     attempt_lock, backfill, compare, log,
     name_exchange::NameExchange,
+    partial_drop,
     progress::{self, has_single_table, unless_done_already},
     relocate,
     shards::{self, Direction, Locks, ShardFailure},
@@ -47,6 +48,8 @@ pub(super) struct SchemaChangeDriver {
     me: Incarnation,
     /// The requesting session's deadline and cancellation flag; `None` after a takeover.
     asker: Option<(Instant, Arc<JobControl>)>,
+    /// Takes the result, unless the session has already got an error.
+    pub(super) reply: Option<tokio::sync::oneshot::Sender<SchemaChangeResult>>,
     attempts: Backoff,
     /// Shards known to have applied or undone the change.
     done: BTreeMap<ShardId, Direction>,
@@ -94,6 +97,7 @@ impl SchemaChangeDriver {
             id,
             me,
             asker,
+            reply: None,
             attempts: ATTEMPTS.build(),
             done: BTreeMap::new(),
             outcomes: Attempts::default(),
@@ -112,7 +116,7 @@ impl SchemaChangeDriver {
     }
 
     /// Runs until the change ends or another proxy owns it.
-    pub(super) async fn run(mut self) -> SchemaChangeResult {
+    pub(super) async fn run(&mut self) -> SchemaChangeResult {
         loop {
             let Some(change) = self.mine() else { break };
             let next = match &change.stage {
@@ -130,7 +134,7 @@ impl SchemaChangeDriver {
             }
         }
         backfill::checkpoint::remove_ended(&self.shared).await;
-        match self.error {
+        match self.error.take() {
             Some(error) => Err(error),
             None if self.shared.meta.catalog().schema_changes.contains_key(&self.id) => {
                 Err(SqlError::blocked_by(
@@ -138,7 +142,7 @@ impl SchemaChangeDriver {
                      SHOW JOBS)",
                 ))
             }
-            None => Ok(self.warnings),
+            None => Ok(std::mem::take(&mut self.warnings)),
         }
     }
 
@@ -285,7 +289,14 @@ impl SchemaChangeDriver {
             return self.end(change, SchemaEnd::Undone).await;
         }
         let unknown = match change.work.told {
-            ApplyDetection::Again(_) => self.asker.is_none(),
+            // The attempt whose connection was lost may have run.
+            ApplyDetection::Again(_) if self.is_retry && log::TRANSIENT.contains(&error.number) => {
+                true
+            }
+            ApplyDetection::Again(_) => {
+                let has_begun = partial_drop::has_begun(&self.shared, change, shard).await;
+                self.asker.is_none() || has_begun.unwrap_or(true)
+            }
             ApplyDetection::ByDefinition => false,
         };
         // A swap has several steps, of which some may have run.
@@ -303,6 +314,12 @@ impl SchemaChangeDriver {
             // Keep retrying: the other shards cannot be rolled back.
             (true, None) => {
                 self.record_error(change, &error).await;
+                if partial_drop::database(change).is_some()
+                    && !log::TRANSIENT.contains(&error.number)
+                    && let Some(reply) = self.reply.take()
+                {
+                    drop(reply.send(Err(partial_drop::unfinished(error, &name, change))));
+                }
                 return DriverAction::Pause;
             }
         };
