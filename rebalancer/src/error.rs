@@ -160,6 +160,17 @@ pub enum MoveError {
         /// Why the row cannot be moved.
         reason: String,
     },
+    /// The copy that a job would delete may be the only readable one.
+    #[error(
+        "the serving copy of {table} cannot be read ({cause}), so the job's other copy may be the last; \
+         repair the table directly on its server with those rows, then resume the job"
+    )]
+    LastCopy {
+        /// The table's quoted name.
+        table: String,
+        /// Why the serving copy cannot be read.
+        cause: String,
+    },
     /// A row exceeds the receiver's `max_allowed_packet`.
     #[error(
         "a row of {table} needs a {bytes}-byte statement, but max_allowed_packet on the {side} \
@@ -280,6 +291,7 @@ impl MoveError {
             | MoveError::Statement { .. }
             | MoveError::Log { .. }
             | MoveError::Row { .. }
+            | MoveError::LastCopy { .. }
             | MoveError::RowTooLarge { .. }
             | MoveError::Collision { .. }
             | MoveError::TimedOut { .. }

@@ -48,7 +48,8 @@ pub(crate) async fn purge(
                     owner.require_writable().await?;
                     continue;
                 }
-                surviving_copy::read(&mut owner, &table.sql_name, &table.rows, u64::MAX).await?;
+                let (database, name) = (&table.definition.database, &table.definition.table);
+                surviving_copy::read(&mut owner, database, name, &table.rows, u64::MAX).await?;
                 is_owner_read = true;
             }
             let begun = std::time::Instant::now();

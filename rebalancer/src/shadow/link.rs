@@ -330,9 +330,12 @@ impl ShardLink {
         match KeyedTable::read(session, &table.database, &table.name).await? {
             Some(rows) => {
                 let chunks_max = if copied.done { u64::MAX } else { 1 };
-                surviving_copy::read(session, &name, &rows, chunks_max).await
+                surviving_copy::read(session, &table.database, &table.name, &rows, chunks_max).await
             }
-            None => Err(surviving_copy::unreadable(&name, &"it is missing, or has no primary key")),
+            None => Err(MoveError::LastCopy {
+                table: name,
+                cause: "it is missing, or has no primary key".to_owned(),
+            }),
         }
     }
 
