@@ -16,6 +16,8 @@ const QUESTION_MAX: Duration = Duration::from_secs(600);
 /// Session settings: return values as stored, and replay `SHOW CREATE` output faithfully.
 const SETTINGS: &str = "SET NAMES utf8mb4, character_set_results = binary, \
      sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0, time_zone = '+00:00'";
+/// The errors for a missing definition, and for a missing or damaged tablespace.
+const LOST_TABLE: [u16; 10] = [1017, 1030, 1033, 1034, 1146, 1712, 1812, 1814, 1877, 1932];
 
 /// A logged-in connection to one server.
 pub struct Server {
@@ -162,6 +164,23 @@ impl Server {
         };
         let rows = self.rows(sql).await?;
         Ok(rows.into_iter().map(|row| row.into_iter().map(text).collect()).collect())
+    }
+
+    /// Whether the table with this quoted name, its tablespace or its first page is missing or damaged.
+    pub async fn has_lost(&mut self, table: &str) -> Result<bool, OperationError> {
+        let sql = format!(
+            "/*M! SET STATEMENT lock_wait_timeout = 0, max_statement_time = 0.2 FOR */ \
+             SELECT /*+ MAX_EXECUTION_TIME(200) */ 1 FROM {table} LIMIT 1"
+        );
+        match tokio::time::timeout(LOGIN_MAX, self.connection.query_drop(&sql)).await {
+            Ok(Ok(())) => Ok(false),
+            // A table that is locked or slow exists.
+            Ok(Err(mysql_async::Error::Server(error))) => Ok(LOST_TABLE.contains(&error.code)),
+            Ok(Err(error)) => Err(self.failed(&sql, &chain(&error))),
+            Err(_) => {
+                Err(self.failed(&sql, &format!("no response within {} s", LOGIN_MAX.as_secs())))
+            }
+        }
     }
 
     /// Runs a statement.

@@ -6,10 +6,9 @@
 use crate::{
     Supervisor, SupervisorError,
     group::history::POSITION_INTERVAL,
-    gtid::GtidHistory,
     member::{Member, MemberError},
-    probe::{ProbeOutcome, ServerStatus, ShardProbe},
-    record::{GroupRecord, PrimaryState},
+    probe::ServerStatus,
+    record::GroupRecord,
     witnesses,
 };
 use futures_util::future::join_all;
@@ -84,56 +83,25 @@ impl DataMarks {
         let marks = record.and_then(|it| serde_json::from_str(&it.text).ok());
         (marks.unwrap_or_default(), record.map(|it| it.version))
     }
-
-    /// The mark to look for on a server that has just restarted, and seems intact by its GTIDs.
-    fn expected(&self, record: &GroupRecord, name: &str, status: &ServerStatus) -> Option<u64> {
-        let known = record.servers.get(name)?;
-        let has_restarted = known.instance.started_unix_s != status.instance.started_unix_s;
-        let mark = self.0.get(known.instance.identity.as_ref()?)?;
-        (has_restarted && known.shortfall(status).is_none()).then_some(*mark)
-    }
 }
 
-impl GroupRecord {
-    fn note_outdated_tables(&mut self, name: &str, status: &ServerStatus) {
-        if name == self.primary {
-            self.state =
-                PrimaryState::Fenced("its tables are older than its binary log".to_owned());
-        }
-        let server = self.server_mut(name);
-        server.instance.started_unix_s = status.instance.started_unix_s;
-        server.fork = Some(GtidHistory::default());
-        server.has_lost_data = true;
-        server.is_trusted = false;
-    }
-}
-
-/// Checks the servers that have restarted. Returns the record to store, if one has lost its mark. A server
-/// that cannot be checked counts as not responding. `members` has the primary first.
-pub(crate) async fn check(
+/// Whether a server lacks a mark that the catalog has for it.
+pub(crate) async fn is_behind(
     catalog: &Catalog,
     shard: ShardId,
-    members: &mut [Member],
-    probe: &mut ShardProbe,
-) -> Option<GroupRecord> {
-    let marks = KINDS.map(|kind| (kind, DataMarks::read(catalog, kind, shard).0));
-    let mut record = probe.record.clone();
-    for (member, seen) in
-        members.iter_mut().zip([&mut probe.primary].into_iter().chain(&mut probe.replicas))
-    {
-        for (kind, marks) in &marks {
-            let Some(status) = seen.status() else { continue };
-            let Some(expected) = marks.expected(&record, &seen.place(), status) else { continue };
-            match kind.read(member, catalog, shard).await {
-                Ok(Some(found)) if found < expected => {
-                    record.note_outdated_tables(&seen.place(), status)
-                }
-                Ok(_) => {}
-                Err(error) => seen.answer = ProbeOutcome::Strange(error.to_string()),
-            }
+    member: &mut Member,
+    status: &ServerStatus,
+) -> Result<bool, MemberError> {
+    let Some(identity) = &status.instance.identity else { return Ok(false) };
+    for kind in KINDS {
+        let (DataMarks(marks), _) = DataMarks::read(catalog, kind, shard);
+        if let Some(expected) = marks.get(identity)
+            && kind.read(member, catalog, shard).await?.is_some_and(|found| found < *expected)
+        {
+            return Ok(true);
         }
     }
-    (record != probe.record).then_some(record)
+    Ok(false)
 }
 
 impl Supervisor {
@@ -169,7 +137,7 @@ impl Supervisor {
         }
     }
 
-    /// Returns `None` if the server is not a process that has passed [`check`].
+    /// Returns `None` if the server is not a process that has passed its restart check.
     async fn write_mark(
         &self,
         address: &ServerAddress,

@@ -71,7 +71,7 @@ impl ShardWatcher {
             let mut claim = self.claim(replica, &premise).await?;
             claim.drain().await?;
             let candidate = Candidate::new(place(replica), claim.status().await?);
-            let tables = claim.table_names().await?;
+            let tables = claim.table_names(&supervisor.catalog()).await?;
             Ok::<_, SupervisorError>((candidate, claim, tables))
         }));
         let (applied, ()) = tokio::join!(applied, fence(&supervisor, &shard.primary, &premise));

@@ -75,7 +75,7 @@ impl Supervisor {
         let (mut candidates, mut tables) = (Vec::new(), Vec::new());
         for (server, status) in usable(&probe).filter_map(|it| Some((it, it.status()?))) {
             candidates.push(Candidate::new(server.place(), status.clone()));
-            tables.push(self.member(&server.address).table_names().await?);
+            tables.push(self.member(&server.address).table_names(&self.catalog()).await?);
         }
         defects::mark(&mut candidates, &tables, &self.catalog(), shard);
         let chosen = choose_by_force(&record, &candidates, wanted.as_deref())
@@ -106,6 +106,11 @@ impl ShardWatcher {
             for (known, next) in known.zip(servers(&next)).filter(|it| it.1.status().is_some()) {
                 known.clone_from(next);
             }
+        }
+        // The leading supervisor may not have checked a server that has just started.
+        if let Some(record) = self.check_restarts(&catalog, shard, &mut probe, Duration::MAX).await
+        {
+            probe.record = record;
         }
         probe
     }
@@ -174,7 +179,7 @@ impl ForcedSwitchover {
             if apply_failure(&candidate).is_none() {
                 applied?;
             }
-            let tables = claim.table_names().await?;
+            let tables = claim.table_names(&supervisor.catalog()).await?;
             Ok(Some((candidate, claim, tables)))
         }));
         let (mut candidates, mut claims, tables): (Vec<_>, Vec<Claim>, Vec<_>) =

@@ -18,6 +18,7 @@ mod candidates;
 mod defects;
 pub mod differing;
 pub mod group;
+mod recent_changes;
 mod sequences;
 mod skipped;
 
@@ -43,9 +44,11 @@ pub mod data_marks;
 mod expiry;
 mod failover;
 pub mod forced;
+mod outdated_tables;
 pub mod provision;
 mod readable;
 mod rebuild;
+mod restart_check;
 mod salvage;
 mod saved_rows;
 pub mod standalone;
@@ -160,6 +163,8 @@ pub struct Supervisor {
     /// The watch tasks, by shard and by whether it is standalone.
     watched: Mutex<BTreeMap<(ShardId, bool), Shutdown>>,
     verified: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<VerifiedServer>>>>>,
+    /// The last comparison of each server with its binary log, and the start time of that process.
+    comparisons: Mutex<BTreeMap<String, (u64, outdated_tables::Comparison)>>,
     runtime: tokio::runtime::Handle,
 }
 
@@ -182,6 +187,7 @@ impl Supervisor {
             part: Mutex::new(SupervisorRole::None),
             watched: Mutex::default(),
             verified: Mutex::default(),
+            comparisons: Mutex::default(),
             runtime: tokio::runtime::Handle::current(),
         })
     }

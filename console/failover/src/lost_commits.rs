@@ -49,7 +49,12 @@ impl Supervisor {
         self.note(shard, NoteKind::Done, text).await;
         replicas.retain(|name| before.server(name).is_trusted);
         let trust = |record: &mut GroupRecord| {
-            replicas.iter().for_each(|name| record.server_mut(name).is_trusted = true);
+            for name in &replicas {
+                // A probe may have found another reason for distrust since the removal.
+                let server = record.server_mut(name);
+                server.is_trusted |=
+                    server.is_consistent() && server.instance == before.server(name).instance;
+            }
         };
         self.update_record(shard, trust).await
     }

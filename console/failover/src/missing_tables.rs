@@ -1,15 +1,22 @@
-//! Compares the tables of two servers by name. GTIDs do not show that a table's files are gone.
+//! Compares the tables of two servers. GTIDs do not show that a table's files are gone.
 
 use crate::member::{Member, MemberError};
+use shardline_admin::server::{Server, place};
 use shardline_backup::server_dump::is_dumped;
 use shardline_model::{
     catalog::{Catalog, Table},
     sql::quote_qualified,
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Timeout for listing the tables, of which a shard can have 100,000.
 const LIST_MAX: Duration = Duration::from_secs(60);
+/// How long opening them may delay a failover. The remaining ones count as intact.
+const OPEN_MAX: Duration = Duration::from_secs(1);
 
 /// A server's tables and views, as database and name.
 #[derive(Debug)]
@@ -32,16 +39,32 @@ impl TableNames {
 }
 
 impl Member {
-    /// Lists the server's tables, without opening them.
+    /// Lists the server's tables, except those of the catalog that it cannot open.
     ///
     /// # Errors
     /// The query fails.
-    pub async fn table_names(&mut self) -> Result<TableNames, MemberError> {
+    pub async fn table_names(&mut self, catalog: &Catalog) -> Result<TableNames, MemberError> {
         let list = "SELECT table_schema, table_name FROM information_schema.tables";
         let rows = self.ask(list, LIST_MAX).await?;
         let names = rows
             .into_iter()
             .filter_map(|row| mysql_async::from_row_opt::<(String, String)>(row).ok());
-        Ok(TableNames(names.filter(|(database, _)| is_dumped(database)).collect()))
+        let mut names = BTreeSet::from_iter(names.filter(|(database, _)| is_dumped(database)));
+
+        let server = Server::connect(&place(&self.address), &self.address, &self.account).await;
+        let mut server = server.map_err(|error| self.error(error))?;
+        let deadline = Instant::now() + OPEN_MAX;
+        for table in catalog.tables() {
+            if Instant::now() >= deadline {
+                break;
+            }
+            let name = quote_qualified(&table.database, &table.name);
+            if !table.is_view()
+                && server.has_lost(&name).await.map_err(|error| self.error(error))?
+            {
+                names.remove(&(table.database.clone(), table.name.clone()));
+            }
+        }
+        Ok(TableNames(names))
     }
 }

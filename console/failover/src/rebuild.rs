@@ -321,8 +321,8 @@ impl Rebuild {
         {
             return Ok(true);
         }
-        let on_primary = self.supervisor.member(&self.shard.primary).table_names().await?;
-        Ok(replica.table_names().await?.missing_in(&on_primary, &catalog).is_some())
+        let on_primary = self.supervisor.member(&self.shard.primary).table_names(&catalog).await?;
+        Ok(replica.table_names(&catalog).await?.missing_in(&on_primary, &catalog).is_some())
     }
 
     /// Stops the replica's replication, and saves what the primary may lack.

@@ -317,12 +317,15 @@ async fn lost_table(
     replica: &mut Member,
     catalog: &Catalog,
 ) -> Result<Option<String>, SupervisorError> {
-    let all = primary.table_names().await?;
-    if all.missing_in(&replica.table_names().await?, catalog).is_none() {
+    let all = primary.table_names(catalog).await?;
+    if all.missing_in(&replica.table_names(catalog).await?, catalog).is_none() {
         return Ok(None);
     }
     wait_for(replica, &primary.status().await?.history, CATCH_UP_MAX).await?;
-    Ok(primary.table_names().await?.missing_in(&replica.table_names().await?, catalog))
+    Ok(primary
+        .table_names(catalog)
+        .await?
+        .missing_in(&replica.table_names(catalog).await?, catalog))
 }
 
 /// Unlocks the old primary and makes it a replica, unless it already is one.

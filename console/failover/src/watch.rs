@@ -4,7 +4,6 @@ use crate::{
     Supervisor, SupervisorError, SupervisorRole,
     binlog_rollover::RolloverWatch,
     claim::{Claim, Premise},
-    data_marks,
     group::{Command, FailoverLimits, GroupState},
     interventions::Interventions,
     member::Member,
@@ -38,6 +37,9 @@ const BLIND_MAX: Duration = Duration::from_secs(5);
 /// Interval between attempts to start a replica with damaged files. Each one kills its clients,
 /// among them the monitor and the operator.
 const DAMAGED_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a probe waits for the check of a restarted server, which goes on in the background.
+const RESTART_CHECK_WAIT: Duration = Duration::from_secs(1);
 
 /// The supervision loop of one shard.
 pub(super) struct ShardWatcher {
@@ -115,7 +117,7 @@ impl ShardWatcher {
         let catalog = self.supervisor.catalog();
         let Some(shard) = catalog.shards.get(&self.shard).cloned() else { return };
         let mut look = self.look(&catalog, &shard).await;
-        if data_marks::check(&catalog, shard.id, &mut self.members, &mut look).await.is_none() {
+        if self.check_restarts(&catalog, &shard, &mut look, RESTART_CHECK_WAIT).await.is_none() {
             // The leader's restarts would look like an operator's, so none counts.
             Interventions::default().mark(&mut look);
             self.group.remember(Instant::now(), &look);
@@ -131,7 +133,7 @@ impl ShardWatcher {
         let Some(shard) = shard.cloned() else { return };
         let mut look = self.look(&catalog, &shard).await;
         if let Some(record) =
-            data_marks::check(&catalog, shard.id, &mut self.members, &mut look).await
+            self.check_restarts(&catalog, &shard, &mut look, RESTART_CHECK_WAIT).await
         {
             if let Err(error) = self.supervisor.propose(record.change(&catalog, shard.id)).await {
                 tracing::warn!(shard = %shard.name, %error, "cannot record that a server has lost data");
@@ -172,6 +174,17 @@ impl ShardWatcher {
                 tracing::warn!(shard = %shard.name, ?command, %error, "command failed; deferring to the next probe");
             }
         }
+    }
+
+    /// Runs [`Supervisor::check_restarts`] on the servers of the last probe.
+    pub(super) async fn check_restarts(
+        &mut self,
+        catalog: &Catalog,
+        shard: &Shard,
+        probe: &mut ShardProbe,
+        wait: Duration,
+    ) -> Option<GroupRecord> {
+        self.supervisor.check_restarts(catalog, shard, &mut self.members, probe, wait).await
     }
 
     /// Whether the shard cannot commit until a promotion or a rebuild.

@@ -147,7 +147,7 @@ impl Rows {
     }
 
     /// Size of the rows that are not decoded yet, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.data.remaining()
     }
 

@@ -11,7 +11,7 @@ use shardline_tests::{
     ClusterConfig, UpCluster, groups::ReplicatedCluster, server::is_mysql, sql, timing::HANG, up,
     wait,
 };
-use std::{collections::BTreeMap, fs, io::Write};
+use std::{fs, io::Write};
 
 pub(super) async fn start(options: &[&str]) -> Result<ReplicatedCluster> {
     let mut config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..ClusterConfig::default() };
@@ -71,7 +71,7 @@ async fn write_to_relay_logs(group: &mut ReplicatedCluster, names: &[&str]) -> R
 }
 
 /// Runs the commands of the manual's runbook, and returns their output.
-async fn run_runbook(group: &ReplicatedCluster) -> Result<String> {
+pub(super) async fn run_runbook(group: &ReplicatedCluster) -> Result<String> {
     let manual =
         fs::read_to_string(shardline_tests::checkout().join("docs/operations/failover.md"))?;
     let section = manual.split("## The primary never returns").nth(1).context("the runbook")?;
@@ -298,82 +298,6 @@ async fn switchover_and_failover_succeed_after_a_transaction_that_replicas_do_no
     group.server(0, 0).kill().await?;
     group.cluster.proxies[0].process.thaw()?;
     write(&group, "b").await?;
-    expect_rows(&mut group, "a,b").await
-}
-
-async fn marks(group: &ReplicatedCluster, kind: &str) -> Result<BTreeMap<String, u64>> {
-    let catalog = group.cluster.catalog().await?;
-    let record = catalog.records.get(kind).and_then(|it| it.values().next());
-    Ok(serde_json::from_str(&record.context("no marks")?.text)?)
-}
-
-/// Restarts the group with the image's tables, and the current binary log, on one server.
-async fn restore_only_tables(group: &mut ReplicatedCluster, server: usize) -> Result<()> {
-    group.cut_power(&[0]).await?;
-    let folder = group.server(0, server).folder().to_owned();
-    for file in fs::read_dir(folder.join("data"))?.flatten() {
-        if file.file_name().to_string_lossy().starts_with("binlog") {
-            fs::copy(file.path(), folder.join("image/data").join(file.file_name()))?;
-        }
-    }
-    group.server(0, server).restore_image().await?;
-    for server in 0..3 {
-        group.server(0, server).restart().await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn old_tables_with_a_current_binary_log_are_fenced() -> Result<()> {
-    let mut group = start(&[]).await?;
-    write(&group, "a").await?;
-    group.wait_redundant().await?;
-    group.server(0, 0).take_image()?;
-    let imaged = group.cluster.catalog().await?.epoch.0;
-    write(&group, "b").await?;
-    wait::until("the servers have later marks", HANG, async || {
-        ensure!(marks(&group, "data_marks").await?.into_values().min() > Some(imaged));
-        Ok(())
-    })
-    .await?;
-
-    restore_only_tables(&mut group, 0).await?;
-    group.wait_journal(0, "older than its binary log").await?;
-    group.wait_journal(0, "may lack acknowledged commits").await?;
-    run_runbook(&group).await?;
-    write(&group, "c").await?;
-    expect_rows(&mut group, "a,b,c").await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replica_with_old_tables_is_rebuilt() -> Result<()> {
-    let mut group = start(&[]).await?;
-    write(&group, "a").await?;
-    group.wait_redundant().await?;
-    group.checksums(0, "d.t").await?;
-    group.server(0, 1).take_image()?;
-    let filler = [
-        "CREATE TABLE d.filler (b LONGBLOB)",
-        "INSERT INTO d.filler VALUES (REPEAT('x', 2000000))",
-    ];
-    sql::run(&mut group.cluster.connect(0).await?, &filler).await?;
-    write(&group, "b").await?;
-    group.checksums(0, "d.t").await?;
-    // The first marks to arrive may have been taken before the writes.
-    let kind = if is_mysql() { "redo_marks" } else { "data_marks" };
-    for _ in 0..2 {
-        let before = marks(&group, kind).await.ok();
-        sql::run(&mut group.cluster.connect(0).await?, &filler[1..]).await?;
-        wait::until("the servers have later marks", HANG, async || {
-            ensure!(Some(marks(&group, kind).await?) != before);
-            Ok(())
-        })
-        .await?;
-    }
-
-    restore_only_tables(&mut group, 1).await?;
-    let rebuilding = format!("rebuilding replica 127.0.0.1:{}", group.server(0, 1).port());
-    group.wait_journal(0, &rebuilding).await?;
     expect_rows(&mut group, "a,b").await
 }
 

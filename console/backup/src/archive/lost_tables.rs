@@ -10,9 +10,6 @@ use shardline_model::{
     sql::quote_qualified,
 };
 
-/// The errors for a missing definition, and for a missing or damaged tablespace.
-const MISSING: [&str; 6] = ["1146", "1030", "1712", "1812", "1877", "1932"];
-
 /// Whether every server of the shard has the table, once it has applied the primary's transactions.
 fn is_required(catalog: &Catalog, shard: ShardId, table: &Table) -> bool {
     let object = SchemaObject::Table(table.database.clone(), table.name.clone());
@@ -27,15 +24,10 @@ pub(super) async fn find(
     meta: &MetaClient,
     shard: ShardId,
 ) -> Result<Option<String>, OperationError> {
-    // A locked table exists.
-    server.run("SET SESSION lock_wait_timeout = 1").await?;
     let catalog = Catalog::clone(&meta.catalog());
     for table in catalog.tables().filter(|it| is_required(&catalog, shard, it)) {
         let name = quote_qualified(&table.database, &table.name);
-        if let Err(error) = server.rows(&format!("SELECT 1 FROM {name} LIMIT 1")).await
-            && MISSING.iter().any(|number| error.message.contains(number))
-            && is_required(&meta.catalog(), shard, table)
-        {
+        if server.has_lost(&name).await? && is_required(&meta.catalog(), shard, table) {
             return Ok(Some(name));
         }
     }

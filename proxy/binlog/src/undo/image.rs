@@ -77,6 +77,23 @@ pub fn logged(column: &ColumnDefinition, value: &Value) -> Option<String> {
     expression::to_sql(column, &expression::normalize(value, &column.kind).ok()?).ok()
 }
 
+/// Builds the condition for exactly these [values](ColumnMapping::values) of the columns that
+/// `is_wanted`. It can use the primary key. `None` if a value cannot be expressed in SQL.
+pub fn condition(
+    definition: &TableDefinition,
+    values: &[Value],
+    is_wanted: impl Fn(&ColumnDefinition) -> bool,
+) -> Option<String> {
+    let mut terms = Vec::new();
+    for (column, value) in definition.columns.iter().zip(values).filter(|it| is_wanted(it.0)) {
+        if definition.primary_key.contains(&column.name) {
+            terms.extend(expression::index_predicate(column, value));
+        }
+        terms.push(expression::exact_predicate(column, value).ok()?);
+    }
+    Some(terms.join(" AND "))
+}
+
 fn unfit(definition: &TableDefinition, column: &ColumnDefinition) -> UndoError {
     UndoError::Value { table: definition.full_name(), column: column.name.clone() }
 }
