@@ -181,6 +181,13 @@ pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>
             Item::Setting { kind, text, .. } if kind == records::SETTINGS => {
                 remove_hosts(text, &mut notes)
             }
+            Item::Setting { kind, name, text }
+                if kind == POLICY && set_policy(name, text).is_none() =>
+            {
+                notes.push(format!(
+                    "policy {name} cannot be read, and is not restored; set it again"
+                ));
+            }
             Item::Account(user)
                 if has_password(user)
                     && meta.catalog().users.get(&user.name).is_some_and(|it| !has_password(it)) =>
@@ -259,6 +266,22 @@ mod tests {
             assert_eq!(item(&row).expect("an item"), one);
         }
         assert!(item(b"(1)").is_err() && item(b"(x'zz')").is_err());
+    }
+
+    #[test]
+    fn policies_keep_their_stored_form() {
+        let mut catalog = Catalog::default();
+        std::sync::Arc::make_mut(&mut catalog.supervision).policy = FailoverPolicy::Suggest;
+        std::sync::Arc::make_mut(&mut catalog.recycle_bin).policy.keep_hours = 72;
+        let golden =
+            include_str!("../../../../tests/formats/fixtures/golden/backup-policies-1.jsonl");
+        assert_eq!(
+            String::from_iter(policies(&catalog).map(|it| format!("{}\n", json!(it)))),
+            golden
+        );
+
+        let restore = |item| missing(item, &Catalog::default(), &mut Vec::new());
+        assert_eq!(policies(&catalog).filter_map(restore).count(), 2);
     }
 
     #[test]

@@ -129,4 +129,13 @@ mod tests {
         let expiry = Walker::json(&[]).layout::<crate::binlog_expiry::SuspendedExpiry>();
         layout::check("suspended-binlog-expiry", 1, &expiry);
     }
+
+    #[test]
+    fn an_inexact_statement_keeps_its_mark() {
+        use shardline_model::binlog::Logged;
+        let plain =
+            Logged::Statement { sql: b"ALTER TABLE t FORCE\n".to_vec(), user: Default::default() };
+        let Logged::Statement { sql, .. } = plain.inexact() else { panic!("no statement") };
+        layout::check("inexact-statement", 1, &String::from_utf8_lossy(&sql));
+    }
 }
