@@ -120,6 +120,7 @@ impl Operations {
             local: local.clone(),
             supervisor: supervisor.clone(),
             backup_folder: Default::default(),
+            archive_gaps: Default::default(),
             archive_health: Default::default(),
             works: Default::default(),
             runtime: tokio::runtime::Handle::current(),

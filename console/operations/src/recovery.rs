@@ -28,6 +28,7 @@ pub struct Recovery {
     pub(crate) supervisor: Late<Arc<Supervisor>>,
     /// The default destination of backups.
     pub(crate) backup_folder: OnceLock<PathBuf>,
+    pub(crate) archive_gaps: Arc<parking_lot::Mutex<shardline_backup::archive::gaps::GapIndex>>,
     pub(crate) archive_health: archives::ArchiveHealth,
     /// The backups and restores that run in this process.
     pub(crate) works: JobSet<String, Progress>,

@@ -69,13 +69,17 @@ fn text(archive: &ArchiveView) -> String {
     let Some(settings) = &archive.settings else {
         return "No archive is configured. To enable one: shardline backup archive set".to_owned();
     };
-    let moments = match (archive.first_unix_s, archive.last_unix_s) {
+    let mut moments = match (archive.first_unix_s, archive.last_unix_s) {
         (Some(first), Some(last)) => {
             let behind = archive.behind_s.unwrap_or(0);
             format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last.max(first)))
         }
         _ => "not yet: waiting for the first dump of each shard".to_owned(),
     };
+    for gap in &archive.gaps {
+        let [after, before] = [gap.after_unix_s, gap.before_unix_s].map(format_utc);
+        moments.push_str(&format!("\nGap         between {after} and {before}"));
+    }
     let (days, hours, size) =
         (settings.keep_days, settings.dump_every_h, show::bytes(archive.bytes));
     let mut text = format!(

@@ -59,9 +59,14 @@ impl From<u64> for RecoveryTarget {
 fn valid_at(points: &[RecoveryPoint], at_ms: u64) -> Option<&RecoveryPoint> {
     let next = points.partition_point(|point| point.at_ms <= at_ms);
     let point = points[..next].last()?;
+    (at_ms <= valid_until(point, points.get(next))).then_some(point)
+}
+
+/// The last time for which a recovery uses `point`, unless `next` is earlier.
+pub(super) fn valid_until(point: &RecoveryPoint, next: Option<&RecoveryPoint>) -> u64 {
     // A later time is about a point that was lost. The first sample of a process has none.
-    let seen_ms = points.get(next).map(|it| it.seen_ms).filter(|it| *it <= point.at_ms + STILL_MS);
-    (at_ms <= seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS).then_some(point)
+    let seen_ms = next.map(|it| it.seen_ms).filter(|it| *it <= point.at_ms + STILL_MS);
+    seen_ms.unwrap_or(0).max(point.at_ms) + LOOK_MS
 }
 
 fn read_tail(mut file: &File, bytes: u64) -> io::Result<Vec<u8>> {

@@ -13,6 +13,7 @@ use shardline_backup::{
     archive::{
         archiver::{Archiver, ArchiverHealth, ArchiverOptions},
         directory::ArchiveDir,
+        gaps::ArchiveGap,
         mirror::ArchiveMirror,
         record::DumpFormat,
         restore::RecoveryPlan,
@@ -91,6 +92,8 @@ pub struct ArchiveView {
     pub first_unix_s: Option<u64>,
     /// Latest recoverable time, in Unix seconds.
     pub last_unix_s: Option<u64>,
+    /// The periods in between that cannot be recovered to: the latest 20, of at least the last 7 days.
+    pub gaps: Vec<ArchiveGap>,
     /// Seconds since the latest recoverable time.
     pub behind_s: Option<u64>,
     /// Time that the S3 copy has reached, in Unix seconds, if this process knows it.
@@ -199,6 +202,7 @@ impl Recovery {
         let shards = catalog.shards.values().map(|shard| (shard.id, shard.name.clone()));
         let shards: Vec<(ShardId, String)> = shards.collect();
         drop(catalog);
+        let index = self.archive_gaps.clone();
         let looked = tokio::task::spawn_blocking(move || {
             let dumps = shards.into_iter().filter_map(|(shard, name)| {
                 let base = place.bases(shard).ok()?.pop()?;
@@ -207,16 +211,21 @@ impl Recovery {
             });
             let oldest = place.oldest_retained()?;
             let ends = place.ends()?.map(|(first, last)| (oldest.unwrap_or(first), last));
-            Ok::<_, OperationError>((ends, place.bytes(), dumps.collect()))
+            let mut gaps = index.lock().update(&place)?;
+            gaps.retain(|gap| {
+                ends.as_ref().is_some_and(|(first, _)| first.at_ms / 1_000 <= gap.after_unix_s)
+            });
+            Ok::<_, OperationError>((ends, gaps, place.bytes(), dumps.collect()))
         });
         let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
-        let (ends, bytes, dumps) = looked.await.map_err(broken)??;
+        let (ends, gaps, bytes, dumps) = looked.await.map_err(broken)??;
         let last_unix_s = ends.as_ref().map(|(_, last)| last.at_ms / 1_000);
         let health = self.archive_health.lock().clone();
         Ok(ArchiveView {
             settings: Some(settings),
             first_unix_s: ends.as_ref().map(|(first, _)| first.at_ms.div_ceil(1_000)),
             last_unix_s,
+            gaps,
             behind_s: last_unix_s.map(|last| unix_s().saturating_sub(last)),
             bytes,
             dumps,

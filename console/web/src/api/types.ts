@@ -136,6 +136,7 @@ export interface BackupSchedule {
 export interface BackupArchive {
   settings: { to: string | null; dump_every_h: number; keep_days: number } | null;
   first_unix_s: number | null; last_unix_s: number | null; behind_s: number | null; bytes: number; trouble: string | null;
+  gaps?: { after_unix_s: number; before_unix_s: number }[];
 }
 export interface BackupCheck { state: string; began_unix_s: number; took_ms: number | null; recovery_ms: number | null; findings: string[] }
 export interface Backup {

@@ -97,6 +97,7 @@ function Archive({ ask, fill, blocked }: { ask: (change: Change) => void; fill: 
         <Badge tone={late ? "bad" : "ok"}>{last === null ? t("archive.dumping") : t("archive.behind", { time: seconds(behind) })}</Badge>{" "}
         {last === null ? null : t("archive.moments", { first: moment(first), last: moment(last), size: bytes(archive.bytes) })}
       </p>
+      {archive.gaps?.map((gap) => <p key={gap.after_unix_s}>{t("archive.gap", { after: moment(gap.after_unix_s), before: moment(gap.before_unix_s) })}</p>)}
       {trouble ? <Notice tone="bad">{trouble}</Notice> : null}
       {last === null ? null : <p class="after"><Button label={t("restore.point")} blocked={blocked} onClick={() => fill(recovery_form(last))} /></p>}
     </Card>
