@@ -7,6 +7,7 @@ mod bulk;
 mod client_charset;
 mod commands;
 mod cursor;
+mod early_login;
 mod idle;
 mod login;
 mod parameters;
@@ -95,6 +96,8 @@ pub(crate) struct Session {
     handlers: shardline_rowwise::handler::Handlers,
     /// How many statements and procedure calls are running inside one another.
     nesting: u16,
+    /// Whether no server had responded to this proxy at the login, nor at any command since.
+    is_dialect_guessed: bool,
     /// Rows that the running CALL has changed.
     affected: u64,
     /// The default collation of string variables in the innermost procedure.
@@ -157,6 +160,7 @@ impl Session {
             discards_results: false,
             handlers: Default::default(),
             nesting: 0,
+            is_dialect_guessed: !early_login::knows_servers(&shared),
             affected: 0,
             text_collation: String::new(),
             entered: pipeline::cutover_wait::EnteredShards::new(),
@@ -192,13 +196,16 @@ impl Session {
             self.exec.shared.metrics.question();
             let started = Instant::now();
             self.exec.observed.begin(started);
-            let taken = match self.exec.client.capabilities.contains(Capabilities::QUERY_ATTRIBUTES)
-            {
-                true => self.take_attributes(&mut command),
-                false => Ok(()),
-            };
+            let mut taken =
+                match self.exec.client.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+                    true => self.take_attributes(&mut command).map_err(Failure::from),
+                    false => Ok(()),
+                };
+            if self.is_dialect_guessed && taken.is_ok() {
+                taken = Box::pin(self.learn_dialect(&command)).await;
+            }
             let mut outcome = match self.wide {
-                _ if taken.is_err() => taken.map_err(Failure::from),
+                _ if taken.is_err() => taken,
                 None => self.answer(&command, started).await,
                 Some(wide) => match self.in_utf8(wide, &command) {
                     Ok(command) => Box::pin(self.answer(&command, started)).await,

@@ -8,8 +8,6 @@ use shardline_base::Shutdown;
 use shardline_mysql::{account::endpoint, connection::Connection};
 use std::{sync::Arc, time::Duration};
 
-/// The number of shards whose primaries are asked.
-const SHARDS_ASKED: usize = 3;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -20,13 +18,7 @@ pub(super) async fn adopt(shared: &Shared) -> bool {
     }
     let account = shared.startup.account();
     let servers = Vec::from_iter(
-        shared
-            .meta
-            .catalog()
-            .shards
-            .values()
-            .take(SHARDS_ASKED)
-            .map(|it| endpoint(&it.primary, &account)),
+        shared.meta.catalog().shards.values().map(|it| endpoint(&it.primary, &account)),
     );
     let mut asked: FuturesUnordered<_> = servers.iter().map(Connection::open).collect();
     while let Ok(Some(opened)) = tokio::time::timeout(ANSWER_MAX, asked.next()).await {

@@ -8,7 +8,10 @@ use std::{
     collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicUsize,
+            Ordering::{Acquire, Relaxed, Release},
+        },
     },
     time::Duration,
 };
@@ -27,6 +30,7 @@ const READ: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format
 pub struct ServerDefaults {
     isolation: AtomicUsize,
     has_isolation_differed: AtomicBool,
+    are_known: AtomicBool,
     /// `None` until the first attempt to read it has ended.
     sql_mode: watch::Sender<Option<String>>,
 }
@@ -49,6 +53,11 @@ impl ServerDefaults {
             .as_ref()
             .filter(|it| it.split(',').any(|it| SYNTAX_MODES.contains(&it)))
             .cloned()
+    }
+
+    /// Whether a server has responded. Until then, the settings are guessed.
+    pub fn are_known(&self) -> bool {
+        self.are_known.load(Acquire)
     }
 
     /// Waits for the first attempt to read them.
@@ -91,6 +100,7 @@ pub async fn follow(distributed: Arc<Distributed>, stop: Shutdown) {
                     control.pools.retire_connections(Some(shard));
                 }
                 is_first = false;
+                server_defaults.are_known.store(true, Release);
             }
             server_defaults
                 .sql_mode

@@ -3,7 +3,7 @@
 use super::restarted_history::wait_until_archived;
 use crate::operations::{ends_with, json};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, server, sql, timing::HANG, wait};
+use shardline_tests::{Cluster, ClusterConfig, UpCluster, server, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commits_and_copies_ignore_them() -> Result<()> {
@@ -218,4 +218,38 @@ async fn unlogged_sources_stop_open_jobs() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_from_an_outage_gets_the_dialect_and_the_sql_mode() -> Result<()> {
+    let mut config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    config.tuning.options.push("--sql-mode=NO_BACKSLASH_ESCAPES".to_owned());
+    let mut cluster = Cluster::start(config).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, path TEXT) SHARD BY HASH (id)",
+        "INSERT INTO d.t (id) VALUES (1), (2), (3), (4)",
+    ];
+    sql::run(&mut cluster.connect(0).await?, &setup).await?;
+    for shard in &mut cluster.shards {
+        shard.kill().await?;
+    }
+    cluster.proxies[0].process.kill().await?;
+    cluster.proxies[0].restart().await?;
+
+    let options = shardline_tests::up::client_options(cluster.proxies[0].port());
+    let options = options.max_allowed_packet(Some(1 << 20)).wait_timeout(Some(600));
+    let mut client = wait::until("a login", HANG, || sql::connect(options.clone())).await?;
+    ensure!(sql::rows(&mut client, "SHOW SHARDS").await?.len() == 2);
+    for shard in &mut cluster.shards {
+        shard.restart().await?;
+    }
+    wait::until("the shards serve", HANG, async || {
+        sql::run(&mut cluster.connect(0).await?, &["UPDATE d.t SET path = ''"]).await
+    })
+    .await?;
+
+    sql::run(&mut client, &[r"UPDATE d.t SET path = 'C:\new'"]).await?;
+    ensure!(sql::value(&mut client, "SELECT DISTINCT path FROM d.t").await? == r"C:\new");
+    Ok(())
 }
