@@ -24,6 +24,7 @@ async fn it_reports_the_cause_and_is_completed() -> Result<()> {
                 && error.contains(&format!("{shard}; the database is partly dropped")),
             "{error}"
         );
+        sql::run(&mut client, &["START TRANSACTION WITH CONSISTENT SNAPSHOT", "COMMIT"]).await?;
         fs::remove_file(stray)?;
         wait::until("the job has ended", HANG, async || {
             ensure!(!cluster.catalog().await?.databases.contains_key("d"));

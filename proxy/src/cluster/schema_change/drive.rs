@@ -316,9 +316,11 @@ impl SchemaChangeDriver {
                 self.record_error(change, &error).await;
                 if partial_drop::database(change).is_some()
                     && !log::TRANSIENT.contains(&error.number)
-                    && let Some(reply) = self.reply.take()
                 {
-                    drop(reply.send(Err(partial_drop::unfinished(error, &name, change))));
+                    // Its tables stay held, so commit barriers need not wait for the operator.
+                    self.at_rest = None;
+                    let error = partial_drop::unfinished(error, &name, change);
+                    drop(self.reply.take().map(|it| it.send(Err(error))));
                 }
                 return DriverAction::Pause;
             }
