@@ -21,6 +21,9 @@ use source::Source;
 
 /// System databases. They are not dumped, because a new server has its own.
 const SYSTEM: [&str; 4] = ["mysql", "sys", "information_schema", "performance_schema"];
+/// Followed by its connection id, the named lock of a dump's session. It shows that the session logs
+/// nothing, and so never waits for a replica.
+pub const SESSION_LOCK: &str = "shardline.dump.";
 /// How often the snapshot is taken, if definitions change at the same time.
 const SNAPSHOT_ATTEMPTS: usize = 10;
 

@@ -13,13 +13,15 @@ const POLL: Duration = Duration::from_millis(100);
 /// Finds a read or read lock by the backend account, which the dump uses, that has waited
 /// for 5 seconds.
 const BLOCKED_DUMP: &str = "SELECT 1 FROM information_schema.processlist \
-     WHERE state LIKE 'Waiting for %lock' AND time >= 5 \
+     WHERE (state LIKE 'Waiting for %lock' OR state IN ('checking permissions', 'Opening tables', 'Filling schema table')) \
+     AND time >= 5 \
      AND user = SUBSTRING_INDEX(USER(), '@', 1) \
      AND (info LIKE 'SHOW %' OR info LIKE 'SELECT %' OR info LIKE 'USE %' OR info LIKE 'FLUSH TABLES %')";
 /// A clone does not show what it waits for, so any commit that has waited for 5 seconds counts.
 const BLOCKED_CLONE: &str = "SELECT 1 FROM information_schema.processlist \
      WHERE state LIKE 'Waiting for semi-sync ACK%' AND time >= 5 \
      AND EXISTS (SELECT 1 FROM information_schema.processlist WHERE command = 'clone')";
+const COUNTERS: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_master_%'";
 
 /// Watches the primary for as long as the copy runs.
 pub(super) async fn break_deadlocks(mut primary: Member) -> Infallible {
@@ -39,10 +41,13 @@ pub(super) async fn break_deadlocks(mut primary: Member) -> Infallible {
 }
 
 async fn is_deadlocked(primary: &mut Member) -> Result<bool, MemberError> {
-    let status = primary.status().await?;
+    primary.connect().await?;
+    // A full probe would wait for an account statement.
+    let counters = primary.texts(&primary.dialect.translate(COUNTERS)).await?;
+    let is_zero = |suffix: &str| counters.iter().any(|it| it[0].ends_with(suffix) && it[1] == "0");
     let blocked = match primary.dialect {
         Dialect::Mariadb => BLOCKED_DUMP,
         Dialect::Mysql => BLOCKED_CLONE,
     };
-    Ok(status.has_waiting_commit && status.acknowledging == 0 && primary.is_busy(blocked).await?)
+    Ok(!is_zero("_wait_sessions") && is_zero("_clients") && primary.is_busy(blocked).await?)
 }

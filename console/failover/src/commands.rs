@@ -8,6 +8,7 @@ use crate::{
     probe::ServerStatus,
 };
 use shardline_admin::dialect::Dialect;
+use shardline_backup::server_dump::SESSION_LOCK;
 use shardline_model::{
     catalog::ServerAddress,
     sql::{kill_connection, quote_string},
@@ -72,7 +73,14 @@ impl Member {
 
     /// Closes at least the connections that are committing. Their commits go on waiting.
     pub(super) async fn close_committing_connections(&mut self) -> Result<(), MemberError> {
-        for id in self.texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING}")).await?.concat() {
+        let is_dump = format!(
+            "user = SUBSTRING_INDEX(USER(), '@', 1) AND IS_USED_LOCK(CONCAT('{SESSION_LOCK}', id)) <=> id"
+        );
+        for id in self
+            .texts(&format!("{CLIENTS} AND {MAY_BE_COMMITTING} AND NOT ({is_dump})"))
+            .await?
+            .concat()
+        {
             self.close_connection(&id).await?;
         }
         Ok(())

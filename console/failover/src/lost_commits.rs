@@ -30,6 +30,24 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Waits until the shard can commit. DDL that waited for a replica would block that replica's rebuild.
+    ///
+    /// # Errors
+    /// The primary does not respond, or no replica connects in time.
+    pub async fn wait_for_replica(&self, shard: &Shard) -> Result<(), SupervisorError> {
+        let (begun, mut primary) = (Instant::now(), self.member(&shard.primary));
+        while !shard.replicas.is_empty() && primary.status().await?.acknowledging == 0 {
+            if begun.elapsed() > READMISSION_MAX {
+                return Err(SupervisorError::Refused(format!(
+                    "shard {} cannot commit until a replica has rejoined; see shardline shard journal",
+                    shard.name
+                )));
+            }
+            tokio::time::sleep(PAUSE * 20).await;
+        }
+        Ok(())
+    }
+
     /// Lets a failover proceed without the commits that only a removed replica has acknowledged.
     /// `before` is the record from before the removal, and `shard` has the remaining replicas.
     ///

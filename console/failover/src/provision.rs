@@ -2,6 +2,7 @@
 //! of its data. MariaDB uses dump and load; MySQL uses the clone plugin.
 
 use crate::{
+    blocked_copy::break_deadlocks,
     claim::{Claim, LOCK},
     gtid::{GtidHistory, INCOMPLETE_DOMAIN, INCOMPLETE_UUID},
     member::{Member, MemberError},
@@ -65,9 +66,16 @@ pub async fn provision(
         require_clonable(&mut server).await?;
     }
     mark_incomplete(&mut target).await?;
-    match target.dialect {
-        Dialect::Mariadb => load(server, source, target, catalog).await,
-        Dialect::Mysql => clone(source, target).await,
+    let primary = Member::new(source.clone(), target.account.clone());
+    let copy = async {
+        match target.dialect {
+            Dialect::Mariadb => load(server, source, target, catalog).await,
+            Dialect::Mysql => clone(source, target).await,
+        }
+    };
+    tokio::select! {
+        copied = copy => copied,
+        never = break_deadlocks(primary) => match never {},
     }
 }
 

@@ -7,7 +7,7 @@ use crate::member::{Member, MemberError, ORDER_MAX};
 use shardline_binlog::{EventHeader, EventKind, Family, Position, request::DumpFlags};
 use shardline_mysql::{
     account::{Endpoint, endpoint},
-    connection::{Connection, Error},
+    connection::{Connection, Error, text},
     stream::BinlogStream,
     version::status_statement,
 };
@@ -17,11 +17,9 @@ use std::time::Duration;
 const STREAM_TIME: Duration = Duration::from_millis(100);
 /// The offset of the first event in a binlog file.
 const FIRST_EVENT: u64 = 4;
-/// The end of MariaDB's last visible commit. `SHOW MASTER STATUS` would queue behind the others.
-const COMMITTED_END: &str = "SELECT f.variable_value, p.variable_value \
-     FROM information_schema.session_status f, information_schema.session_status p \
-     WHERE f.variable_name = 'binlog_snapshot_file' \
-     AND p.variable_name = 'binlog_snapshot_position'";
+/// The end of MariaDB's last visible commit. `SHOW MASTER STATUS` would queue behind the others, and
+/// a status query without `LIKE` behind an account statement.
+const COMMITTED_END: &str = "SHOW STATUS LIKE 'binlog_snapshot_%'";
 
 impl Member {
     /// Closes the connections of the commits that are logged so far, and lets them complete.
@@ -54,8 +52,10 @@ async fn binlog_end(server: &Endpoint) -> Result<Position, Error> {
     let mut connection = Connection::open(server).await?;
     let is_mysql = connection.family() == Family::Mysql;
     let query = if is_mysql { status_statement(connection.version()) } else { COMMITTED_END };
-    let row = connection.one(query).await?;
-    let end = row.text(0).zip(row.text(1).and_then(|offset| offset.parse().ok()));
+    let rows = connection.one(query).await?.rows;
+    let cells = if is_mysql { [(0, 0), (0, 1)] } else { [(0, 1), (1, 1)] };
+    let [file, offset] = cells.map(|(row, column): (usize, usize)| text(rows.get(row)?, column));
+    let end = file.zip(offset.and_then(|offset| offset.parse().ok()));
     let (file, offset) = end.ok_or_else(|| Error::Binlog("it has no position".to_owned()))?;
     let end = Position { file, offset };
     if is_mysql {

@@ -77,7 +77,7 @@ impl Counter<'_> {
 }
 
 /// The tables whose counters only this shard has. Those in the recycle bin have their names there.
-fn tables(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
+pub(crate) fn tables(catalog: &Catalog, shard: ShardId) -> Vec<Arc<Table>> {
     let recycled = catalog.recycle_bin.tables.iter().filter(|it| !it.is_purging).map(|it| {
         Arc::new(Table {
             database: INTERNAL_DATABASE.to_owned(),

@@ -244,7 +244,7 @@ pub(super) async fn run_account_statement(
 async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), ControlError> {
     let deadline = Instant::now() + CONTROL_TIMEOUT;
     let holder = format!("SELECT IS_USED_LOCK('{RECONNECT_LOCK}')");
-    while lacks_semi_sync_replica(texts(connection.query(ACKNOWLEDGING).await?))
+    while lacks_semi_sync_replica(connection).await?
         || first(connection.query(&holder).await?).is_some()
     {
         if Instant::now() >= deadline {
@@ -258,14 +258,20 @@ async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), Cont
 }
 
 /// Whether semi-sync is on and no replica is connected.
-fn lacks_semi_sync_replica(status: Vec<Vec<Option<String>>>) -> bool {
+async fn lacks_semi_sync_replica(connection: &mut ControlConnection) -> Result<bool, ControlError> {
+    let status = texts(connection.query(ACKNOWLEDGING).await?);
     let says = |name: &str, value: &str| {
         status.iter().any(|row| {
             let [Some(known), Some(found)] = row.as_slice() else { return false };
             known.ends_with(name) && found == value
         })
     };
-    says("_status", "ON") && says("_clients", "0")
+    if !says("_status", "ON") {
+        return Ok(false);
+    }
+    // A supervisor that ends waiting commits counts as a client, but does not register as a replica.
+    Ok(says("_clients", "0")
+        || one_of(connection, &crate::ready::REPLICAS).await.is_ok_and(|it| it.is_empty()))
 }
 
 /// Creates the `_shardline` tables, or applies their missing versions, and returns the resulting

@@ -1,6 +1,6 @@
 //! A session on the server that is dumped. Results are not converted to a character set.
 
-use super::DumpPosition;
+use super::{DumpPosition, SESSION_LOCK};
 use crate::{engines, logical::session::Session};
 use shardline_admin::{error::OperationError, server::place};
 use shardline_binlog::{Family, Position};
@@ -44,7 +44,8 @@ impl Source {
         let settings = format!(
             "{}, character_set_results = binary, sql_log_bin = 0, lock_wait_timeout = {LOCK_WAIT_S}, \
              net_write_timeout = {}, wait_timeout = {}; \
-             SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+             SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ; \
+             DO GET_LOCK(CONCAT('{SESSION_LOCK}', CONNECTION_ID()), 0)",
             shardline_codec::SESSION,
             STALL_MAX.as_secs(),
             IDLE_MAX.as_secs()

@@ -30,6 +30,9 @@ impl ControlPlane {
         supervisor: &Supervisor,
         shard: &Shard,
     ) -> Result<(), OperationError> {
+        if !crate::counters::tables(&self.catalog(), shard.id).is_empty() {
+            supervisor.wait_for_replica(shard).await?;
+        }
         if let Some(warning) = self.advance_counters(shard).await? {
             supervisor.note(shard, NoteKind::Seen, &warning).await;
         }
