@@ -4,6 +4,7 @@
 //! See `docs/operations/backup.md`.
 
 pub mod directory;
+pub mod failed_replay;
 pub mod gaps;
 pub mod point_index;
 pub mod record;

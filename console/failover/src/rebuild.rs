@@ -18,7 +18,7 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, place},
 };
-use shardline_backup::server_dump::check_definitions;
+use shardline_backup::{archive::failed_replay, server_dump::check_definitions};
 use shardline_local::{
     saved::{KEEP_DAYS, SavedData, delete_data_directory},
     servers::LocalShards,
@@ -246,6 +246,9 @@ impl Rebuild {
         };
         let text = format!("rebuilding replica {name} ({kept}): {}", self.cause.text());
         supervisor.note(shard, NoteKind::Decided, &text).await;
+        if status.replication.as_ref().is_some_and(|it| it.apply_failed) {
+            supervisor.propose(failed_replay::mark(&supervisor.catalog(), shard.id)).await?;
+        }
         // Saving can take hours.
         let premise = Premise::new(shard, None);
         premise.confirm(&supervisor.meta).await?;
@@ -275,11 +278,8 @@ impl Rebuild {
             replica.follow(&shard.primary, false).await?;
             return Ok(rebuilt("the primary's binary log"));
         }
-        let catalog = supervisor.catalog();
-        tokio::select! {
-            done = provision(&shard.primary, replica, &catalog) => done.map(|()| rebuilt("a copy of the primary")),
-            never = break_deadlocks(supervisor.member(&shard.primary)) => match never {},
-        }
+        provision(&shard.primary, replica, &supervisor.catalog()).await?;
+        Ok(rebuilt("a copy of the primary"))
     }
 
     /// Fails if a clone would be no better than the replica, before that is erased.

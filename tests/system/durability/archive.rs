@@ -136,6 +136,31 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_lost_binlog_file_is_listed_as_a_gap() -> Result<()> {
+        let mut fixture = Fixture::start(&[]).await?;
+        for _ in 0..3 {
+            fixture.insert().await?;
+            fixture.insert().await?;
+            sql::run(&mut fixture.cluster.connect_shard("s1").await?, &["FLUSH BINARY LOGS"])
+                .await?;
+        }
+        let mut logs = files(&fixture.archive().join("shard-1/log-1"), "binlog")?;
+        logs.sort();
+        fs::remove_file(&logs[1])?;
+
+        let lost_s = fixture.points[3].div_ceil(1_000);
+        ensure!(RecoveryPlan::find(&fixture.archive(), Some((lost_s * 1_000).into())).is_err());
+        let shown = json(&fixture.cluster, &["backup", "archive", "show"]).await?;
+        let mut gaps = shown["gaps"].as_array().context("no gaps")?.iter();
+        ensure!(
+            gaps.any(|it| it["after_unix_s"].as_u64() < Some(lost_s)
+                && Some(lost_s) < it["before_unix_s"].as_u64()),
+            "{shown}"
+        );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn recovery_compensates_a_branch_that_the_last_dump_contains() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let archive = cluster.dir().join("backups/archive");

@@ -1,6 +1,7 @@
 //! Rebuilds end, even if the primary's binary log does not replay or rotates meanwhile.
 
 mod slow {
+    use crate::durability::restarted_history::wait_until_archived;
     use anyhow::{Context, Result, ensure};
     use shardline_tests::{UpCluster, released, sql, timing::HANG, wait};
 
@@ -94,6 +95,81 @@ mod slow {
         cluster.restart(&[]).await?;
         sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (1, 1)"]).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_repair_after_a_forced_switchover_lets_the_only_replica_be_copied() -> Result<()> {
+        let mut cluster = start().await?;
+        let tables = [
+            "CREATE TABLE d.n (id SERIAL)",
+            "INSERT INTO d.n VALUES ()",
+            "INSERT INTO d.t VALUES (0, 1)",
+        ];
+        sql::run(&mut cluster.connect().await?, &tables).await?;
+        let doublings = Vec::from_iter(
+            (0..20).map(|bit| format!("INSERT INTO d.t SELECT id + (1 << {bit}), v FROM d.t")),
+        );
+        sql::run(&mut cluster.connect_shard("s1").await?, &doublings).await?;
+        let complete = "SELECT COUNT(*) n FROM d.t HAVING n = 1 << 20";
+        wait_for_row(&cluster, "s1-r1", complete).await?;
+        wait::until("the binary log is purged", HANG, || async {
+            let mut replica = cluster.connect_shard("s1-r1").await?;
+            sql::run(
+                &mut replica,
+                &["FLUSH LOCAL BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"],
+            )
+            .await?;
+            ensure!(sql::rows(&mut replica, "SHOW BINARY LOGS").await?[0][0] != "binlog.000001");
+            Ok(())
+        })
+        .await?;
+        cluster.stop().await?;
+        std::fs::remove_dir_all(cluster.dir().join("shards/s1/data"))?;
+        cluster.restart(&[]).await?;
+
+        crate::operations::ends_with(
+            &cluster,
+            0,
+            &["shard", "switchover", "s1", "--force", "--yes"],
+        )
+        .await?;
+        wait::until("the shard commits", HANG, || async {
+            sql::run(&mut cluster.connect().await?, &["INSERT INTO d.n VALUES ()"]).await
+        })
+        .await?;
+        wait_for_row(&cluster, "s1", complete).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_archive_takes_a_new_dump_after_a_replica_has_failed() -> Result<()> {
+        let cluster = start().await?;
+        crate::operations::json(&cluster, &["backup", "archive", "set"]).await?;
+        let archive = cluster.dir().join("backups/archive");
+        wait_until_archived(&archive).await?;
+        let dump = async || {
+            anyhow::Ok(
+                crate::operations::json(&cluster, &["backup", "archive", "show"]).await?["dumps"]
+                    .clone(),
+            )
+        };
+        let first = dump().await?;
+        diverge(&cluster).await?;
+        wait::until("a new dump", HANG, async || {
+            ensure!(dump().await? != first);
+            Ok(())
+        })
+        .await?;
+
+        // A table lock does not keep a changed catalog from being archived.
+        let mut locker = cluster.connect().await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT v FROM d.t").await?;
+        sql::run(&mut locker, &["LOCK TABLES d.t READ"]).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE USER later"]).await?;
+        wait_until_archived(&archive).await?;
+        let recovered =
+            UpCluster::start(&["--archive", archive.to_str().context("a path")?], None).await?;
+        ensure!(sql::value(&mut recovered.connect().await?, "SELECT v FROM d.t").await? == "5");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -278,6 +278,8 @@ impl ArchiveDir {
     /// Stores a catalog snapshot, and returns its number. That is its epoch, unless a recovered or a new
     /// cluster has taken over the directory: numbers only rise, so that none gets a second meaning.
     pub(super) fn add_catalog(&self, catalog: &Catalog) -> Result<u64, OperationError> {
+        // A recovery has no sessions, and JSON cannot express the keys of their locks.
+        let catalog = &Catalog { table_locks: Default::default(), ..catalog.clone() };
         let stored = numbered(&self.root, "catalog-", ".json").pop();
         let newest = stored.max(self.ends()?.map(|(_, last)| last.catalog)).unwrap_or(0);
         if fs::read(self.catalog_file(newest))

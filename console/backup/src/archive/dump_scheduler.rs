@@ -58,7 +58,7 @@ pub(super) struct DumpScheduler {
 struct ShardDumps {
     /// The run to which a dump is known to lead.
     checked: Option<u32>,
-    /// The last loss of commits that precedes a dump. After another, the shard's rows may differ from
+    /// The [`last_divergence`] that precedes a dump. After another, the shard's rows may differ from
     /// what its binlog gives.
     loss: Option<Epoch>,
     /// Since when no dump has led to the current run, in Unix milliseconds.
@@ -87,6 +87,11 @@ struct Source {
     is_local: bool,
 }
 
+/// When a shard last lost commits, or its binlog failed on a replica.
+fn last_divergence(catalog: &Catalog, shard: ShardId) -> Option<Epoch> {
+    lost_commits::last_repaired(catalog, shard).max(super::failed_replay::last(catalog, shard))
+}
+
 async fn can_copy_files(server: &mut Server, dialect: Dialect) -> Result<bool, OperationError> {
     // A server recovered from files would open a `DATA DIRECTORY` that the original still uses.
     let outside = "SELECT 1 FROM information_schema.innodb_sys_tablespaces \
@@ -105,7 +110,7 @@ impl DumpScheduler {
             all.retain(|id, _| shards.contains(id));
             for shard in shards {
                 let state = all.entry(shard).or_insert_with(|| ShardDumps {
-                    loss: lost_commits::last_repaired(&self.meta.catalog(), shard),
+                    loss: last_divergence(&self.meta.catalog(), shard),
                     ..ShardDumps::default()
                 });
                 if state.failure.as_ref().is_none_or(|it| it.at.elapsed() >= it.delay) {
@@ -134,7 +139,7 @@ impl DumpScheduler {
         let connects = state.checked == Some(run.number)
             || tokio::task::block_in_place(|| reaches_head(&self.place, id, run));
         let newest = bases.last().filter(|base| connects && self.is_intact(id, base, state));
-        let loss = lost_commits::last_repaired(&self.meta.catalog(), id);
+        let loss = last_divergence(&self.meta.catalog(), id);
 
         if newest.is_none() {
             let since_ms = *state.missing_since_ms.get_or_insert_with(now_ms);

@@ -1,14 +1,19 @@
 //! Lists the periods between an archive's first and last recovery point that cannot be recovered to.
 
-use super::{checked_json, directory::ArchiveDir, point_index::valid_until, record::RecoveryPoint};
+use super::{
+    checked_json, directory::ArchiveDir, log_file, point_index::valid_until, points::now_ms,
+    record::RecoveryPoint,
+};
 use crate::logical::store::failed;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
+use shardline_model::id::ShardId;
 use std::{
     collections::VecDeque,
     fs::File,
     io::{self, BufRead, BufReader, Seek, SeekFrom},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -56,7 +61,13 @@ impl GapIndex {
                 self.read(&path).map_err(|error| failed("read", &path, &error))?;
             }
         }
-        Ok(self.gaps.iter().copied().collect())
+
+        let mut gaps = Vec::from_iter(self.gaps.iter().copied());
+        for shard in self.last.iter().flat_map(|it| it.shards.keys()) {
+            gaps.extend(lost_files(place, *shard)?);
+        }
+        gaps.sort_by_key(|it| it.after_unix_s);
+        Ok(gaps.split_off(gaps.len().saturating_sub(GAPS_MAX)))
     }
 
     fn read(&mut self, path: &Path) -> io::Result<()> {
@@ -83,6 +94,27 @@ impl GapIndex {
         }
         self.last = Some(point);
     }
+}
+
+/// The periods from the start of each missing binlog file until the next dump.
+fn lost_files(place: &ArchiveDir, shard: ShardId) -> Result<Vec<ArchiveGap>, OperationError> {
+    let number = |path: &Path| path.extension()?.to_str()?.parse::<u64>().ok();
+    let mut gaps = Vec::new();
+    for run in place.runs(shard)? {
+        let files = place.logs(shard, run.number);
+        for pair in files.windows(2).filter(|it| number(&it[0]).map(|it| it + 1) != number(&it[1]))
+        {
+            let resumed = log_file::start(&pair[1])?.unwrap_or_default();
+            let mut bases = place.bases(shard)?.into_iter();
+            let dump = bases
+                .find(|it| it.run > run.number || (it.run == run.number && it.has.has(&resumed)));
+            gaps.push(ArchiveGap {
+                after_unix_s: pair[0].metadata().map_or(0, |it| it.mtime().unsigned_abs()),
+                before_unix_s: dump.map_or_else(now_ms, |it| it.began_ms).div_ceil(1_000),
+            });
+        }
+    }
+    Ok(gaps)
 }
 
 #[cfg(test)]
