@@ -2,7 +2,7 @@
 //! promotion is provably safe. The result says which acknowledged commits may be lost.
 
 use crate::{
-    Supervisor, SupervisorError, SwitchoverResult,
+    Supervisor, SupervisorError, SwitchoverResult, accepted_tables,
     candidates::{Candidate, choose_by_force, possible_losses},
     claim::{Claim, Premise},
     defects,
@@ -19,6 +19,7 @@ use shardline_model::{
     catalog::Shard,
     change::Change,
     id::Epoch,
+    replay,
     supervision::{HandoverKind, NoteKind},
 };
 use std::{
@@ -204,6 +205,19 @@ impl ForcedSwitchover {
         }
         // The leading supervisor may not have stored yet what the plan's probe has found.
         supervisor.update_record(shard, |stored| stored.add_findings(record)).await?;
+        if record.server(&chosen.name).has_lost_data {
+            // A replica that replayed its log would get the rows that it lacks.
+            if !replay::is_forbidden(&supervisor.catalog()) {
+                supervisor.propose(replay::forbid()).await?;
+            }
+            supervisor
+                .propose(accepted_tables::accept(
+                    &supervisor.catalog(),
+                    shard.id,
+                    &promotion.position,
+                ))
+                .await?;
+        }
         if !may_lose.is_empty() {
             supervisor.mark_lost_commits(shard.id).await?;
         }

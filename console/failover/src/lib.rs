@@ -12,6 +12,7 @@ pub mod lost_commits;
 pub mod probe;
 pub mod record;
 
+mod accepted_tables;
 mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
@@ -30,6 +31,7 @@ mod applier_settings;
 pub mod claim;
 mod commands;
 mod generation;
+mod injected;
 mod interventions;
 mod log_events;
 mod log_gaps;
@@ -381,11 +383,11 @@ impl Supervisor {
     /// Drops the records of removed shards.
     async fn drop_unused_records(&self) {
         let catalog = self.catalog();
-        for kind in data_marks::KINDS
-            .map(data_marks::MarkKind::record_kind)
-            .into_iter()
-            .chain([record::KIND])
-        {
+        for kind in data_marks::KINDS.map(data_marks::MarkKind::record_kind).into_iter().chain([
+            record::KIND,
+            accepted_tables::KIND,
+            shardline_backup::archive::failed_replay::KIND,
+        ]) {
             for (name, stored) in catalog.records.get(kind).into_iter().flatten() {
                 if catalog.shards.values().all(|shard| shard.id.to_string() != *name) {
                     let (kind, name) = (kind.to_owned(), name.clone());

@@ -1,4 +1,4 @@
-//! Finds transactions in a MariaDB server's binary log or relay log, with `SHOW ... EVENTS`.
+//! Finds transactions in a server's binary log or relay log, with `SHOW ... EVENTS`.
 
 use crate::{
     gtid::GtidHistory,

@@ -2,7 +2,8 @@
 //! redo log tail or an older copy of a table's file, however little it lacks.
 
 use crate::{
-    Supervisor, SupervisorRole,
+    Supervisor, SupervisorRole, accepted_tables,
+    gtid::GtidHistory,
     member::Member,
     probe::ServerStatus,
     recent_changes::{RecentChanges, TableChanges},
@@ -59,8 +60,9 @@ impl Supervisor {
         }
 
         let (supervisor, shard, mut member) = (self.clone(), shard.clone(), self.member(server));
+        let accepted = accepted_tables::read(&self.meta.catalog(), shard.id);
         let task = self.runtime.spawn(async move {
-            let reason = match timeout(COMPARISON_MAX, find_with_retries(&mut member)).await {
+            let reason = match timeout(COMPARISON_MAX, find_with_retries(&mut member, &accepted)).await {
                 Ok(Ok(found)) => return found,
                 Ok(Err(reason)) => reason,
                 Err(_) => format!("it takes more than {} s", COMPARISON_MAX.as_secs()),
@@ -81,17 +83,23 @@ impl Supervisor {
     }
 }
 
-async fn find_with_retries(member: &mut Member) -> Result<Option<String>, String> {
+async fn find_with_retries(
+    member: &mut Member,
+    accepted: &GtidHistory,
+) -> Result<Option<String>, String> {
     for _ in 1..ATTEMPTS {
-        if let Ok(found) = find_at_rest(member).await {
+        if let Ok(found) = find_at_rest(member, accepted).await {
             return Ok(found);
         }
     }
-    find_at_rest(member).await
+    find_at_rest(member, accepted).await
 }
 
 /// A difference counts only if the server has committed nothing meanwhile.
-async fn find_at_rest(member: &mut Member) -> Result<Option<String>, String> {
+async fn find_at_rest(
+    member: &mut Member,
+    accepted: &GtidHistory,
+) -> Result<Option<String>, String> {
     let is_at_rest = |it: &ServerStatus| {
         it.read_only
             && !it.has_waiting_commit
@@ -99,7 +107,7 @@ async fn find_at_rest(member: &mut Member) -> Result<Option<String>, String> {
     };
     let before = member.status().await.map_err(|error| error.reason)?;
     if is_at_rest(&before) {
-        let found = find(&endpoint(&member.address, &member.account)).await;
+        let found = find(&endpoint(&member.address, &member.account), accepted).await;
         let found = found.map_err(|error| error.to_string())?;
         let after = member.status().await.map_err(|error| error.reason)?;
         if is_at_rest(&after) && after.history == before.history {
@@ -109,7 +117,7 @@ async fn find_at_rest(member: &mut Member) -> Result<Option<String>, String> {
     Err("it already accepts writes or replicates".to_owned())
 }
 
-async fn find(server: &Endpoint) -> Result<Option<String>, Error> {
+async fn find(server: &Endpoint, accepted: &GtidHistory) -> Result<Option<String>, Error> {
     let mut connection = Connection::open(server).await?;
     for sql in SESSION.into_iter().chain(["SET SESSION lock_wait_timeout = 1"]) {
         connection.one(sql).await?;
@@ -120,7 +128,7 @@ async fn find(server: &Endpoint) -> Result<Option<String>, Error> {
         files.extend(text(row, 0).filter(|_| bytes < LOG_BYTES_MIN));
         bytes += number(&text(row, 1).unwrap_or_default());
     }
-    let mut changes = RecentChanges::default();
+    let mut changes = RecentChanges::after(accepted.clone());
     while !files.is_empty() {
         match read_log(server, &mut files, &mut changes).await {
             Ok(()) => break,
@@ -186,12 +194,12 @@ async fn is_outdated(
 
     let [database, table] = [database, table].map(|it| literal::text("utf8mb4", it.as_bytes()));
     let cascading_keys = format!(
-        "SELECT 1 FROM information_schema.referential_constraints \
+        "SELECT update_rule NOT IN ('RESTRICT', 'NO ACTION') FROM information_schema.referential_constraints \
          WHERE constraint_schema = {database} AND table_name = {table} \
          AND NOT (delete_rule IN ('RESTRICT', 'NO ACTION') AND update_rule IN ('RESTRICT', 'NO ACTION'))"
     );
-    if !connection.one(&cascading_keys).await?.rows.is_empty() {
-        changes.allow_for_cascades();
+    for key in connection.one(&cascading_keys).await?.rows {
+        changes.allow_for_cascades(text(&key, 0).is_some_and(|it| it == "1"));
     }
     let Some(sql) = changes.query(&definition) else { return Ok(false) };
     Ok(connection.one(&sql).await?.text(0).is_some_and(|it| it == "0"))

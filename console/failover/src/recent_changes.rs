@@ -1,6 +1,7 @@
 //! Derives from the end of a binary log which rows each table must have, and which it must lack. A
 //! change that the log does not describe, such as DDL, voids what is known about its tables. No I/O.
 
+use crate::{accepted_tables, gtid::GtidHistory};
 use shardline_binlog::{
     ChangeKind, EventBody, Rows,
     control::Query,
@@ -9,7 +10,7 @@ use shardline_binlog::{
         image::{ColumnMapping, condition},
     },
 };
-use shardline_model::sql::quote_qualified;
+use shardline_model::{sql::quote_qualified, swap::INTERNAL_DATABASE};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Beyond this many tables, the half that was changed least recently is forgotten.
@@ -25,10 +26,17 @@ pub(crate) struct RecentChanges {
     newest: u64,
     /// The last event of a transaction that has ended.
     ended: u64,
-    /// The last event that may have cascaded to other rows, which is not logged.
-    last_cascade: u64,
-    /// Whether the open transaction has a statement instead of its rows.
-    has_statement: bool,
+    last_cascade: Cascades,
+    /// Whether the open transaction has a statement instead of its rows, or is accepted.
+    has_unknown_effect: bool,
+    accepted: GtidHistory,
+}
+
+/// The last events that may have cascaded to other rows, which is not logged.
+#[derive(Clone, Copy, Default)]
+struct Cascades {
+    delete: u64,
+    update: u64,
 }
 
 /// The last events of one table with their numbers, newest first.
@@ -36,10 +44,15 @@ pub(crate) struct RecentChanges {
 pub(crate) struct TableChanges {
     events: VecDeque<(u64, Rows)>,
     bytes: usize,
-    last_cascade: u64,
+    last_cascade: Cascades,
 }
 
 impl RecentChanges {
+    /// Starts without changes, and will ignore the [accepted](accepted_tables) ones.
+    pub(crate) fn after(accepted: GtidHistory) -> Self {
+        Self { accepted, ..Self::default() }
+    }
+
     /// Processes the next event.
     pub(crate) fn push(&mut self, event: EventBody) {
         match event {
@@ -48,7 +61,7 @@ impl RecentChanges {
             EventBody::Xid(_) => self.commit(),
             EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
                 self.forget_uncommitted();
-                self.has_statement = false;
+                self.has_unknown_effect = accepted_tables::begins(&self.accepted, &event);
             }
             _ => {}
         }
@@ -73,8 +86,12 @@ impl RecentChanges {
 
     fn push_rows(&mut self, rows: Rows) {
         self.newest += 1;
-        if rows.change() != ChangeKind::Insert && rows.checks_foreign_keys() {
-            self.last_cascade = self.newest;
+        if rows.checks_foreign_keys() && &*rows.table().database != INTERNAL_DATABASE {
+            match rows.change() {
+                ChangeKind::Insert => {}
+                ChangeKind::Update => self.last_cascade.update = self.newest,
+                ChangeKind::Delete => self.last_cascade.delete = self.newest,
+            }
         }
         let name = (rows.table().database.clone(), rows.table().table.clone());
         self.tables.entry(name).or_default().push(self.newest, rows);
@@ -92,21 +109,49 @@ impl RecentChanges {
         } else if query.starts_with("ROLLBACK") {
             self.forget_uncommitted();
         } else if !query.is("BEGIN") && !query.starts_with("SAVEPOINT") {
-            self.has_statement = true;
-            // The spelling of any other name depends on the character set and on the quotes.
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-            let sql = query.sql.to_ascii_lowercase();
-            let words = BTreeSet::from_iter(sql.split(|byte| !is_plain(*byte)));
-            self.tables.retain(|(_, name), _| {
-                name.bytes().all(is_plain) && !words.contains(name.to_ascii_lowercase().as_bytes())
-            });
+            self.has_unknown_effect = true;
+            self.forget_changed_by(&query.sql.to_ascii_lowercase());
         }
+    }
+
+    fn forget_changed_by(&mut self, sql: &[u8]) {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        let words = Vec::from_iter(sql.split(|byte| !is_plain(*byte)).filter(|it| !it.is_empty()));
+        // A comment may hide the statement's kind.
+        let is_plain_start = sql.trim_ascii_start().first().is_some_and(u8::is_ascii_alphabetic);
+        let keeps_rows = match words[..] {
+            [b"analyze" | b"optimize" | b"grant" | b"revoke" | b"flush", ..]
+            | [
+                b"drop",
+                b"view" | b"trigger" | b"index" | b"function" | b"procedure" | b"event" | b"user",
+                ..,
+            ] => true,
+            // Servers log views and stored programs with these clauses.
+            [b"create", b"or", b"replace", b"algorithm" | b"definer", ..] => true,
+            [b"create", ..] => !words.contains(&&b"replace"[..]),
+            _ => false,
+        };
+        if keeps_rows && is_plain_start {
+            return;
+        }
+
+        // The version in an executable comment can touch a name. The spelling of a name that is not
+        // plain depends on the character set and on the quotes.
+        let words = BTreeSet::from_iter(words.into_iter().map(without_leading_digits));
+        let may_name = |name: &str| {
+            !name.bytes().all(is_plain)
+                || words.contains(without_leading_digits(name.to_ascii_lowercase().as_bytes()))
+        };
+        let is_of_database = may_name("database") || may_name("schema");
+        self.tables.retain(|(database, table), _| {
+            !(may_name(table) || (is_of_database && may_name(database)))
+        });
     }
 
     fn commit(&mut self) {
         self.ended = self.newest;
         // DDL has no commit event. Any other statement may reach more tables than it names.
-        if self.has_statement {
+        if self.has_unknown_effect {
             self.forget_all();
         }
     }
@@ -117,6 +162,10 @@ impl RecentChanges {
             self.tables.retain(|_, it| it.newest() <= ended);
         }
     }
+}
+
+fn without_leading_digits(word: &[u8]) -> &[u8] {
+    &word[word.iter().take_while(|it| it.is_ascii_digit()).count()..]
 }
 
 impl TableChanges {
@@ -132,9 +181,11 @@ impl TableChanges {
         }
     }
 
-    /// Forgets the changes that a cascade may have followed.
-    pub(crate) fn allow_for_cascades(&mut self) {
-        self.events.retain(|(number, _)| *number > self.last_cascade);
+    /// Forgets the changes that a cascade may have followed. A delete can cause an update, by `SET NULL`.
+    pub(crate) fn allow_for_cascades(&mut self, follows_updates: bool) {
+        let Cascades { delete, update } = self.last_cascade;
+        let last = if follows_updates { delete.max(update) } else { delete };
+        self.events.retain(|(number, _)| *number > last);
     }
 
     /// The query that returns 0 if the table lacks one of the changes; `None` if that cannot be told.

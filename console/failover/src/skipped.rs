@@ -4,6 +4,7 @@
 
 use crate::{
     gtid::GtidHistory,
+    injected::SearchedLog,
     log_events::{FIRST_EVENT, gtid_of},
     log_gaps::{GapFinder, Gaps, has_effect},
     member::{LOOK_MAX, Member, MemberError},
@@ -11,6 +12,7 @@ use crate::{
     relay_log::EMPTY_TRANSACTION,
     restart_watch::{Checkpoint, RestartWatch},
 };
+use shardline_admin::dialect::Dialect;
 use shardline_binlog::{Decoder, EventBody, Position, control::Checksum};
 use shardline_model::catalog::ServerAddress;
 use shardline_mysql::{
@@ -40,6 +42,8 @@ pub(super) struct SkipWatch {
     unexplained: Vec<Gaps>,
     /// The search for the first of them, which may outlast a probe.
     lookup: JoinSet<Option<bool>>,
+    /// Only on MySQL.
+    searched: Option<SearchedLog>,
     has_skipped: bool,
     probed_at: Option<Instant>,
 }
@@ -64,6 +68,22 @@ impl SkipWatch {
 impl Member {
     /// Searches the binary log of a replica in this state, if its replication was restarted.
     pub(super) async fn find_gaps(&mut self, status: &ServerStatus) {
+        if self.dialect == Dialect::Mysql {
+            let mut searched = self.skips.searched.clone();
+            let is_same_process = searched
+                .as_ref()
+                .is_some_and(|it| it.started_unix_s == status.instance.started_unix_s);
+            match self.find_injected(status, &mut searched).await {
+                Ok(is_found) => {
+                    self.skips.has_skipped = is_found || (self.skips.has_skipped && is_same_process)
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "cannot check for skipped transactions; will retry")
+                }
+            }
+            self.skips.searched = searched;
+            return;
+        }
         if self.skips.restarts.is_other_log(status) {
             self.skips = SkipWatch::default();
         } else if self.skips.restarts.is_log_reset(status) {

@@ -48,7 +48,9 @@ async fn restore_old_file(server: usize) -> Result<ReplicatedCluster> {
     let later = [
         "INSERT INTO d.t VALUES ('b'), ('x')",
         "DELETE FROM d.t WHERE name = 'x'",
-        "CREATE TABLE d.u (id INT)",
+        "CREATE TABLE d.u (t INT)",
+        "ANALYZE TABLE d.t",
+        "CREATE VIEW d.v AS SELECT * FROM d.t",
     ];
     sql::run(&mut group.cluster.connect(0).await?, &later).await?;
     group.wait_redundant().await?;
@@ -100,7 +102,13 @@ async fn cascades_and_statements_are_no_loss() -> Result<()> {
         "INSERT INTO child VALUES (1, 1)",
         "DELETE FROM parent",
         "INSERT INTO emptied VALUES (1, 1)",
-        "TRUNCATE emptied",
+        "TRUNCATE /*!50000emptied*/",
+        "CREATE DATABASE e",
+        "CREATE TABLE e.t (id INT PRIMARY KEY)",
+        "INSERT INTO e.t VALUES (1)",
+        "DROP DATABASE e",
+        "CREATE DATABASE e",
+        "CREATE TABLE e.t (id INT PRIMARY KEY)",
         "INSERT INTO `é``x` VALUES (1, 1)",
         "TRUNCATE `é``x`",
         "INSERT INTO one VALUES (1, 1)",
@@ -213,6 +221,22 @@ mod slow {
         group.wait_journal(0, "may lack acknowledged commits").await?;
         run_runbook(&group).await?;
         expect_rows(&mut group, "a,b").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn accepted_tables_are_not_fenced_again() -> Result<()> {
+        let mut group = restore_old_file(0).await?;
+        group.wait_journal(0, "is fenced").await?;
+        let port = group.server(0, 0).port();
+        group.run(&format!("shard switchover s1 --force --yes --to {port}")).await?;
+        group.run("shard failover auto").await?;
+        expect_rows(&mut group, "a").await?;
+
+        group.run("shard failover off").await?;
+        shut_down(&mut group, 0).await?;
+        group.server(0, 0).restart().await?;
+        write(&group, "c").await?;
+        expect_rows(&mut group, "a,c").await
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,8 @@
-//! A MariaDB replica that an operator has made to skip a transaction.
+//! A replica that an operator has made to skip a transaction.
 
 use crate::durability::lost_primary::{expect_rows, start, write};
 use anyhow::{Result, ensure};
-use shardline_tests::{groups::ReplicatedCluster, sql, timing::HANG};
+use shardline_tests::{groups::ReplicatedCluster, server::is_mysql, sql, timing::HANG};
 
 const BY_COUNTER: [&str; 2] = ["SET GLOBAL sql_slave_skip_counter = 1", "START SLAVE"];
 
@@ -16,15 +16,23 @@ async fn skip(group: &mut ReplicatedCluster, change: &[&str], skip: &[&str]) -> 
     group.wait_for_probes().await?;
 
     group.cluster.proxies[0].process.freeze()?;
-    sql::run(&mut replica, &["STOP SLAVE"]).await?;
+    sql::run(&mut replica, &["STOP REPLICA"]).await?;
     sql::run(&mut primary, change).await?;
-    let position = sql::value(&mut primary, "SELECT @@gtid_binlog_pos").await?;
+    let (last, wait) = if is_mysql() {
+        (
+            "SELECT CONCAT(@@server_uuid, ':', SUBSTRING_INDEX(@@gtid_executed, '-', -1))",
+            "WAIT_FOR_EXECUTED_GTID_SET",
+        )
+    } else {
+        ("SELECT @@gtid_binlog_pos", "MASTER_GTID_WAIT")
+    };
+    let position = sql::value(&mut primary, last).await?;
     sql::run(
         &mut replica,
         &Vec::from_iter(skip.iter().map(|it| it.replace("POSITION", &position))),
     )
     .await?;
-    let waited = format!("SELECT MASTER_GTID_WAIT('{position}', {})", HANG.as_secs());
+    let waited = format!("SELECT {wait}('{position}', {})", HANG.as_secs());
     ensure!(sql::value(&mut replica, &waited).await? == "0");
     Ok(())
 }
@@ -32,11 +40,22 @@ async fn skip(group: &mut ReplicatedCluster, change: &[&str], skip: &[&str]) -> 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_skipped_the_last_commit_is_not_promoted() -> Result<()> {
     let mut group = start(&[]).await?;
-    skip(&mut group, &["INSERT INTO d.t VALUES ('a')"], &BY_COUNTER).await?;
+    let by_injection = [
+        "SET gtid_next = 'POSITION'",
+        "BEGIN",
+        "COMMIT",
+        "SET gtid_next = AUTOMATIC",
+        "START REPLICA",
+    ];
+    let way = if is_mysql() { &by_injection[..] } else { &BY_COUNTER };
+    skip(&mut group, &["INSERT INTO d.t VALUES ('a')"], way).await?;
     group.server(0, 0).kill().await?;
     group.cluster.proxies[0].process.thaw()?;
 
-    group.wait_journal(0, "may have skipped writes").await?;
+    // MySQL's own log proves the skip.
+    let refusal =
+        if is_mysql() { "may lack acknowledged commits" } else { "may have skipped writes" };
+    group.wait_journal(0, refusal).await?;
     group.run("shard switchover s1 --force --yes").await?;
     ensure!(group.primary(0).await? == 2);
     group.wait_journal(0, "was rebuilt").await?;
