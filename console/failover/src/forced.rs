@@ -7,6 +7,7 @@ use crate::{
     claim::{Claim, Premise},
     defects,
     failover::{CATALOG_TIMEOUT, FOLLOWED_MAX, fence},
+    missing_tables::TableNames,
     probe::{ServerProbe, ShardProbe},
     record::GroupRecord,
     relay_log::has_damaged_files,
@@ -16,7 +17,7 @@ use crate::{
 use futures_util::future::try_join_all;
 use shardline_admin::server::place;
 use shardline_model::{
-    catalog::Shard,
+    catalog::{ServerAddress, Shard},
     change::Change,
     id::Epoch,
     replay,
@@ -76,7 +77,7 @@ impl Supervisor {
         let (mut candidates, mut tables) = (Vec::new(), Vec::new());
         for (server, status) in usable(&probe).filter_map(|it| Some((it, it.status()?))) {
             candidates.push(Candidate::new(server.place(), status.clone()));
-            tables.push(self.member(&server.address).table_names(&self.catalog()).await?);
+            tables.push(self.tables_despite_kills(&server.address).await?);
         }
         defects::mark(&mut candidates, &tables, &self.catalog(), shard);
         let chosen = choose_by_force(&record, &candidates, wanted.as_deref())
@@ -90,6 +91,20 @@ impl Supervisor {
         };
         let (supervisor, shard) = (self.clone(), shard.clone());
         Ok(Some(ForcedSwitchover { supervisor, shard, wanted, probe, record, preview }))
+    }
+
+    /// The leading supervisor closes a replica's connections when it applies the relay log.
+    async fn tables_despite_kills(
+        &self,
+        server: &ServerAddress,
+    ) -> Result<TableNames, SupervisorError> {
+        for _ in 1..ATTEMPTS {
+            if let Ok(tables) = self.member(server).table_names(&self.catalog()).await {
+                return Ok(tables);
+            }
+            tokio::time::sleep(PROBE_PAUSE).await;
+        }
+        Ok(self.member(server).table_names(&self.catalog()).await?)
     }
 }
 

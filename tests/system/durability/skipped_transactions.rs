@@ -58,8 +58,8 @@ async fn a_replica_that_skipped_the_last_commit_is_not_promoted() -> Result<()> 
     group.wait_journal(0, refusal).await?;
     group.run("shard switchover s1 --force --yes").await?;
     ensure!(group.primary(0).await? == 2);
-    group.wait_journal(0, "was rebuilt").await?;
-    expect_rows(&mut group, "a").await
+    expect_rows(&mut group, "a").await?;
+    group.wait_journal(0, "was rebuilt").await
 }
 
 mod slow {
