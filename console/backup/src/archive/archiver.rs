@@ -50,7 +50,7 @@ pub struct ArchiverHealth {
     pub dumps: Option<String>,
     /// The error of the last upload to the mirror, if it failed.
     pub copies: Option<String>,
-    /// Start of the last successful upload round, in Unix milliseconds.
+    /// The newest recovery point that the mirror is known to have, in Unix milliseconds.
     pub copied_ms: Option<u64>,
     /// Since when the mirror may lack data, in Unix milliseconds.
     pub(super) uncopied_since_ms: Option<u64>,

@@ -166,12 +166,13 @@ impl ArchiveMirror {
         health.lock().uncopied_since_ms = Some(now_ms());
         while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
             let began = now_ms();
+            let newest_ms = place.last().ok().map(|it| it.at_ms);
             let copied = stop.or(self.round(&place, &cluster, cutoff_ms(), &mut known)).await;
             let Some(copied) = copied else { return };
             let mut health = health.lock();
             match copied {
                 Ok(()) => {
-                    (health.copies, health.copied_ms) = (None, Some(began));
+                    (health.copies, health.copied_ms) = (None, newest_ms);
                     health.uncopied_since_ms = Some(began);
                 }
                 Err(error) => {
