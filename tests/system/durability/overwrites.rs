@@ -1,5 +1,6 @@
 //! Commands that fail or are cancelled leave alone the data that they did not create.
 
+use crate::operations::json;
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, server::is_mysql, sql, timing::HANG, up::run_shardline, wait};
 
@@ -48,5 +49,64 @@ async fn failed_commands_keep_existing_data() -> Result<()> {
     })
     .await?;
     ensure!(sql::value(&mut shard, "SELECT id FROM d.t").await? == "2");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overwrite_checks_outside_keys_and_stops_the_old_events() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v INT) SHARD BY HASH (id)",
+        "INSERT INTO d.t VALUES (1, 100), (2, 100)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let restore =
+        ["restore", "start", backup["id"].as_str().unwrap_or_default(), "--overwrite", "--yes"];
+    let later = [
+        "ALTER TABLE d.t ADD iban INT, ADD UNIQUE (iban, id)",
+        "CREATE DATABASE other",
+        "CREATE TABLE other.fits (id INT PRIMARY KEY, c INT, FOREIGN KEY (c) REFERENCES d.t (id))",
+        "CREATE TABLE other.newer (id INT PRIMARY KEY, c INT, FOREIGN KEY (c, id) REFERENCES d.t (iban, id))",
+        "CREATE EVENT d.often ON SCHEDULE EVERY 1 SECOND DO UPDATE d.t SET v = v - 1",
+    ];
+    sql::run(&mut client, &later).await?;
+    let definition = sql::rows(&mut client, "SHOW CREATE TABLE other.fits").await?;
+
+    let refusal = format!("{:?}", json(&cluster, &restore).await);
+    ensure!(
+        refusal.contains("no existing table was dropped") && refusal.contains("newer_ibfk_1"),
+        "{refusal}"
+    );
+    ensure!(sql::rows(&mut client, "SHOW TABLES FROM d").await? == [["t"]]);
+    ensure!(
+        sql::value(&mut client, "SELECT status FROM information_schema.events").await? == "ENABLED"
+    );
+
+    let batch = [
+        "DROP TABLE other.newer",
+        "DO GET_LOCK('batch', 0)",
+        "CREATE EVENT d.batch ON SCHEDULE AT NOW() + INTERVAL 1 SECOND DO BEGIN DO GET_LOCK('batch', 600); DELETE FROM d.t; END",
+    ];
+    sql::run(&mut client, &batch).await?;
+    wait::until("the batch runs", HANG, async || {
+        ensure!(cluster.catalog().await?.event("d", "batch").is_none());
+        Ok(())
+    })
+    .await?;
+    let release = async {
+        wait::until("the restore waits", HANG, async || {
+            let shown = json(&cluster, &["restore", "status"]).await?.to_string();
+            ensure!(shown.contains("waiting for event `d`.`batch`"), "{shown}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut client, &["DO RELEASE_LOCK('batch')"]).await
+    };
+    tokio::try_join!(json(&cluster, &restore), release)?;
+    ensure!(sql::value(&mut client, "SELECT SUM(v) FROM d.t").await? == "200");
+    ensure!(sql::rows(&mut client, "SHOW CREATE TABLE other.fits").await? == definition);
     Ok(())
 }

@@ -3,7 +3,11 @@
 
 use super::{manifest::TableEntry, session::Session, target::Target};
 use shardline_admin::error::OperationError;
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_model::{
+    sql::{quote_identifier, quote_qualified},
+    swap::Constraint,
+};
+use shardline_syntax::ddl::ShownTable;
 
 /// MySQL's ER_FK_INCOMPATIBLE_COLUMNS, which it also gives for the parent.
 const INCOMPATIBLE: &str = "ERROR 3780 ";
@@ -13,6 +17,17 @@ pub(super) fn is_malformed(error: &OperationError) -> bool {
     ["(errno: 150", "Failed to add the foreign key", INCOMPATIBLE]
         .iter()
         .any(|it| error.message.contains(it))
+}
+
+/// Reads the foreign keys of the table with this quoted name.
+pub(super) async fn read(
+    session: &mut Session,
+    table: &str,
+) -> Result<Vec<Constraint>, OperationError> {
+    let mut constraints =
+        ShownTable::parse(&session.show_create(table).await?).detachable_constraints(table);
+    constraints.retain(|it| it.drop.starts_with("DROP FOREIGN"));
+    Ok(constraints)
 }
 
 /// Adds constraints to a table, and returns a note for each foreign key that had to be omitted.

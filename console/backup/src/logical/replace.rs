@@ -8,6 +8,7 @@ use super::{
     losses::may_depend_on_time_zone,
     manifest::{Manifest, TableEntry},
     objects::stray_triggers,
+    outside_keys,
     restore::SINGLE,
     session::Session,
     target::Target,
@@ -21,11 +22,8 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified, quote_string},
     swap::Constraint,
 };
-use shardline_syntax::ddl::{Element, ShownTable};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use shardline_syntax::ddl::Element;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Name prefix of a table that a restore has replaced.
 pub const DISPLACED_PREFIX: &str = "_shardline_old_";
@@ -233,8 +231,11 @@ impl<'a> Replacement<'a> {
                 if !self.databases.contains(&child.database) {
                     let child = quote_qualified(&child.database, &child.name);
                     let drop = format!("DROP FOREIGN KEY {}", quote_identifier(&key.name));
-                    let mut keys = read_foreign_keys(&mut session, &child).await?;
+                    let mut keys = foreign_keys::read(&mut session, &child).await?;
                     keys.retain(|key| key.drop == drop);
+                    if let Some((key, new)) = keys.first().zip(successor) {
+                        outside_keys::check(&mut session, self.target, key, table, new).await?;
+                    }
                     if let Some(former) = former {
                         let [from, to] = [&table.name, former].map(|name| quote_identifier(name));
                         keys.iter_mut().for_each(|key| key.line = key.line.replace(&from, &to));
@@ -274,19 +275,7 @@ impl<'a> Replacement<'a> {
         let mut session = self.session().await?;
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
-        // An interrupted restore may have left a key's copy beside it.
-        let is_copy = |key: &Constraint| key.drop.contains(&format!("`{STAGED_PREFIX}"));
-        let unnamed =
-            |key: &Constraint| (key.table.clone(), key.line.replacen(foreign_key_name(key), "", 1));
-        let mut kept =
-            BTreeSet::from_iter(displaced.references.iter().filter(|it| !is_copy(it)).map(unnamed));
-        for key in &displaced.references {
-            if is_copy(key) && !kept.insert(unnamed(key)) {
-                session.run(&format!("ALTER TABLE {} {}", key.table, key.drop)).await?;
-            } else {
-                self.repoint(&mut session, key).await?;
-            }
-        }
+        outside_keys::repoint_all(&mut session, self.target, &displaced.references).await?;
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
                 drop_programs(&mut session, self.target, &database.name).await?;
@@ -297,25 +286,13 @@ impl<'a> Replacement<'a> {
             session.run(&format!("DROP VIEW IF EXISTS {view}")).await?;
         }
         for table in &displaced.tables {
-            let constraints = read_foreign_keys(&mut session, table).await?;
+            let constraints = foreign_keys::read(&mut session, table).await?;
             let drops = Vec::from_iter(constraints.into_iter().map(|it| it.drop));
             if !drops.is_empty() {
                 session.run(&format!("ALTER TABLE {table} {}", drops.join(", "))).await?;
             }
         }
         self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await
-    }
-
-    /// Recreates a foreign key. It is in no backup, so a copy stands in while it is dropped.
-    async fn repoint(&self, session: &mut Session, key: &Constraint) -> Result<(), OperationError> {
-        let Constraint { table, drop, line, .. } = key;
-        let name = foreign_key_name(key);
-        let copy = format!("`{STAGED_PREFIX}{}`", self.target.meta.catalog().epoch.0);
-        let add = format!("ADD {line}");
-        for clause in [&add.replacen(name, &copy, 1), drop, &add, &drop.replacen(name, &copy, 1)] {
-            session.run(&format!("ALTER TABLE {table} {clause}")).await?;
-        }
-        Ok(())
     }
 
     async fn add_constraints(
@@ -368,20 +345,6 @@ impl<'a> Replacement<'a> {
             format!("replaced tables that are not in the recycle bin: {}", erased.join(", "))
         }))
     }
-}
-
-fn foreign_key_name(key: &Constraint) -> &str {
-    key.drop.trim_start_matches("DROP FOREIGN KEY ")
-}
-
-async fn read_foreign_keys(
-    session: &mut Session,
-    table: &str,
-) -> Result<Vec<Constraint>, OperationError> {
-    let mut constraints =
-        ShownTable::parse(&session.show_create(table).await?).detachable_constraints(table);
-    constraints.retain(|it| it.drop.starts_with("DROP FOREIGN"));
-    Ok(constraints)
 }
 
 fn temporary_name(prefix: &str, catalog: &Catalog, at: usize, name: &str) -> String {

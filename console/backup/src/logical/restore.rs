@@ -13,6 +13,7 @@ use super::{
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
+    old_events::OldEvents,
     orphans,
     progress::Progress,
     replace::{self, Replacement},
@@ -113,9 +114,11 @@ async fn overwrite(
     let resumed =
         saved.as_ref().map(|it| it.table_names(&target.meta.catalog())).unwrap_or_default();
     let replacement = Replacement::begin(target, manifest, replaced, resumed).await?;
+    let mut events = OldEvents::default();
     let swapped = async {
         let notes =
             load_tables(kept, replacement.staged.clone(), target, saved, workers, progress).await?;
+        events.stop(target, replaced, progress).await?;
         progress.check()?;
         progress.begin("replacing the old tables", 0);
         Ok::<_, OperationError>((notes, replacement.swap().await?))
@@ -126,7 +129,11 @@ async fn overwrite(
             if let Err(error) = replacement.discard_staged().await {
                 tracing::warn!(%error, "cannot drop the tables of a failed restore; the next does");
             }
-            let message = format!("no existing table was dropped: {}", error.message);
+            let mut message = format!("no existing table was dropped: {}", error.message);
+            if events.resume(target).await.is_err() {
+                message +=
+                    "; the databases' events stay disabled until you run ALTER EVENT .. ENABLE";
+            }
             return Err(OperationError { message, ..error });
         }
     };

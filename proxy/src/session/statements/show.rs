@@ -112,26 +112,29 @@ impl Session {
         protocol: Protocol,
         position: Position,
     ) -> Result<(), Failure> {
-        let sessions = self.sessions_shown().await?;
+        // That is how another proxy collects the cluster's list.
+        let sessions = if self.user == PEER_USER && list == SessionList::Sessions {
+            self.exec.shared.sessions_here()
+        } else {
+            self.sessions_shown().await?
+        };
         self.exec.answer_table(&processlist_table(&sessions, list), protocol, position)
     }
 
     /// Returns the sessions that this session's account may see.
     pub(super) async fn sessions_shown(&mut self) -> Result<Vec<registry::SessionView>, Failure> {
         let mut sessions = self.exec.shared.sessions_here();
-        if self.user != PEER_USER {
-            let shared = self.exec.shared.clone();
-            let (elsewhere, missing) =
-                self.exec.await_interruptibly(shared.sessions_elsewhere()).await?;
-            sessions.extend(elsewhere);
-            sessions.retain(|session| !is_question(session));
-            sessions.sort_by_key(|session| session.id);
-            for reason in missing {
-                self.exec.diagnostics.push(Level::Warning, LEFT_OUT, reason);
-            }
-            if !self.may(Privileges::PROCESS) {
-                sessions.retain(|session| session.user == self.user);
-            }
+        let shared = self.exec.shared.clone();
+        let (elsewhere, missing) =
+            self.exec.await_interruptibly(shared.sessions_elsewhere()).await?;
+        sessions.extend(elsewhere);
+        sessions.retain(|session| !is_question(session));
+        sessions.sort_by_key(|session| session.id);
+        for reason in missing {
+            self.exec.diagnostics.push(Level::Warning, LEFT_OUT, reason);
+        }
+        if self.user != PEER_USER && !self.may(Privileges::PROCESS) {
+            sessions.retain(|session| session.user == self.user);
         }
         Ok(sessions)
     }
