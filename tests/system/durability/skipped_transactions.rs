@@ -66,6 +66,28 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_that_is_given_a_gtid_is_rebuilt() -> Result<()> {
+        let injection = "SET gtid_next = 'POSITION'; BEGIN; COMMIT; SET gtid_next = AUTOMATIC";
+        let ways: &[(&str, bool)] = if is_mysql() {
+            &[("SET GLOBAL gtid_purged = '+POSITION'", false), (injection, true)]
+        } else {
+            &[("SET GLOBAL gtid_slave_pos = 'POSITION'", false)]
+        };
+        for (way, restarts) in ways {
+            let mut group = start(&[]).await?;
+            skip(&mut group, &["INSERT INTO d.t VALUES ('a')"], &[way, "START REPLICA"]).await?;
+            if *restarts {
+                group.server(0, 1).kill().await?;
+                group.server(0, 1).restart().await?;
+            }
+            group.cluster.proxies[0].process.thaw()?;
+            group.wait_journal(0, "rebuilding replica").await?;
+            expect_rows(&mut group, "a").await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_replica_that_skips_a_transaction_is_rebuilt() -> Result<()> {
         let by_position = ["SET GLOBAL gtid_slave_pos = 'POSITION'", "START SLAVE"];
         let by_filter = [
