@@ -4,7 +4,7 @@ use super::arguments::UpArguments;
 use crate::up::{cluster::Cluster, detach, plan::UpOptions, summary};
 use shardline_admin::exit::{ExitReason, Failure};
 use shardline_backup::archive::point_index::RecoveryTarget;
-use shardline_backup::{archive::restore::RecoveryPlan, logical::losses::unfinished_imports};
+use shardline_backup::{archive::restore::RecoveryPlan, logical::losses::unfinished_databases};
 use shardline_config as config;
 use shardline_local::{
     ServerBinaries,
@@ -81,7 +81,7 @@ fn find_recovery_point(arguments: &UpArguments) -> Result<Option<RecoveryPlan>, 
         None => None,
     };
     let plan = RecoveryPlan::find(&folder, target)?;
-    for loss in unfinished_imports(&plan.catalog, &[]) {
+    for loss in unfinished_databases(&plan.catalog, &[]) {
         eprintln!("warning: not in the archive: {loss}");
     }
     Ok(Some(plan))

@@ -121,6 +121,9 @@ async fn an_overwrite_that_is_refused_fails_or_is_killed_keeps_the_old_data() ->
         Ok(())
     })
     .await?;
+    let warned =
+        shardline_backup::logical::losses::unfinished_databases(&*cluster.catalog().await?, &[]);
+    ensure!(warned.len() == 1 && warned[0].starts_with("d (any constraints"), "{warned:?}");
     let done = json(&cluster, &overwrite).await?;
     ensure!(done["notes"] == serde_json::json!([]), "{done}");
     ensure!(state(&mut client, &all).await? == saved);

@@ -1,6 +1,9 @@
 //! Names what a backup lacks of its tables. No I/O.
 
-use super::manifest::{Manifest, TableEntry};
+use super::{
+    manifest::{Manifest, TableEntry},
+    replace::DISPLACED_PREFIX,
+};
 use shardline_model::{catalog::Catalog, import::Side};
 use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
 
@@ -42,13 +45,26 @@ pub fn losses(manifest: &Manifest) -> Vec<String> {
     manifest.tables.iter().filter_map(of_table).collect()
 }
 
-/// One such entry for each of `databases` (all if empty) that an import's source still serves.
-pub fn unfinished_imports(catalog: &Catalog, databases: &[String]) -> Vec<String> {
+/// One such entry for each of `databases` (all if empty) that an import or a restore has not completed.
+pub fn unfinished_databases(catalog: &Catalog, databases: &[String]) -> Vec<String> {
     let routes = catalog.import_routes().filter(|(route, _)| route.serving == Side::Source);
-    let names = routes.flat_map(|(route, _)| route.databases);
-    names
-        .filter(|name| databases.is_empty() || databases.contains(name))
-        .map(|name| format!("{name} (any rows that its import had not copied yet)"))
+    let imported = routes
+        .flat_map(|(route, _)| route.databases)
+        .map(|name| (name, "any rows that its import had not copied yet"));
+    let exchanged = catalog
+        .databases
+        .values()
+        .filter(|it| it.tables.keys().any(|name| name.starts_with(DISPLACED_PREFIX)));
+    let restored = exchanged.map(|it| {
+        (
+            it.name.clone(),
+            "any constraints and stored programs that its unfinished restore had not created yet",
+        )
+    });
+    imported
+        .chain(restored)
+        .filter(|(name, _)| databases.is_empty() || databases.contains(name))
+        .map(|(name, missing)| format!("{name} ({missing})"))
         .collect()
 }
 

@@ -13,7 +13,7 @@ use shardline_admin::error::OperationError;
 use shardline_backup::logical::{
     check::check,
     encryption::{Identities, Recipients},
-    losses::{losses, unfinished_imports},
+    losses::{losses, unfinished_databases},
     manifest::Manifest,
     progress::ProgressView,
     sandbox::test_restore,
@@ -298,7 +298,7 @@ impl Recovery {
             None => None,
         };
         let catalog = past.as_ref().map_or_else(|| self.control.catalog(), |it| it.catalog.clone());
-        backup.omitted.extend(bounded(unfinished_imports(&catalog, &request.databases)));
+        backup.omitted.extend(bounded(unfinished_databases(&catalog, &request.databases)));
         let (source, databases) = (self.target(login), request.databases);
         let moment_unix_s = past.as_ref().map(|past| past.at_ms() / 1_000);
         let wanted =

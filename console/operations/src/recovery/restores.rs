@@ -213,12 +213,16 @@ impl Recovery {
     /// Describes each database in which the last restore has exchanged the tables, and not finished.
     pub(crate) async fn half_restored_databases(&self) -> BTreeMap<String, String> {
         let last = self.restores().await.into_iter().next();
-        let Some(last) = last.filter(|it| it.state != COMPLETE && it.state != RUNNING) else {
-            return BTreeMap::new();
+        let restore = match last {
+            Some(last) if last.state == COMPLETE || last.state == RUNNING => {
+                return BTreeMap::new();
+            }
+            Some(last) => format!("restore {}", last.id),
+            // A cluster from a point-in-time recovery has no record of the original's restores.
+            None => "a restore".to_owned(),
         };
         let problem = format!(
-            "restore {} did not finish, so constraints and triggers may be missing; run it again",
-            last.id
+            "{restore} did not finish, so constraints and triggers may be missing; run it again"
         );
         let catalog = self.control.catalog();
         let displaced = catalog.tables().filter(|it| it.name.starts_with(DISPLACED_PREFIX));
