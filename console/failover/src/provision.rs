@@ -32,6 +32,9 @@ const COPY_MAX: Duration = Duration::from_secs(7 * 86_400);
 const STATEMENT_MAX: Duration = Duration::from_secs(3_600);
 /// Timeout for a server to restart after cloning.
 const BACK_MAX: Duration = Duration::from_secs(300);
+/// Returns a row if the last clone has failed. Error 3707 only says that something must restart the server.
+const CLONE_FAILED: &str =
+    "SELECT 1 FROM performance_schema.clone_status WHERE state = 'Failed' AND error_no <> 3707";
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Finds a table that a freshly installed server does not have.
@@ -235,9 +238,10 @@ async fn clone(source: &ServerAddress, mut target: Claim) -> Result<(), Operatio
     let mut member = Member::new(target.address.clone(), account.clone());
     loop {
         let has = member.status().await.map(|status| status.history);
+        let has_failed = has.is_ok() && member.is_busy(CLONE_FAILED).await.unwrap_or(false);
         match (has, &cloned) {
             (Ok(has), _) if !has.is_incomplete() => return Ok(()),
-            (_, Err(error)) if Instant::now() >= deadline => {
+            (_, Err(error)) if has_failed || Instant::now() >= deadline => {
                 let reason = error.to_string().replace(&account.password, "...");
                 return Err(OperationError::failed("clone", reason)
                     .hint("both servers need the plugin mysql_clone.so"));
