@@ -176,7 +176,9 @@ fn schema_changes_since(catalog: &Catalog, unix_s: u64) -> Vec<String> {
         .iter()
         .take(LISTED_MAX)
         .map(|job| format!("  {}: {}", format_utc(job.created_unix_s), job.summary));
-    std::iter::once(head).chain(listed).collect()
+    let omitted = applied.len().saturating_sub(LISTED_MAX);
+    let rest = (omitted > 0).then(|| format!("  and {omitted} later ones; see SHOW JOBS"));
+    std::iter::once(head).chain(listed).chain(rest).collect()
 }
 
 /// Whether a statement only creates an object, which can be copied from another shard instead.
