@@ -1,5 +1,5 @@
-//! Rebuilds a replica that is broken or has diverged, from a verified primary. Whatever the primary
-//! may lack is saved first, and nothing is erased if that fails.
+//! Rebuilds a replica that is broken or has diverged, from a verified primary. GTIDs do not prove equal
+//! rows, so its old data is saved first. If the primary is known to lack some, nothing is erased unless that succeeds.
 
 use crate::{
     Supervisor,
@@ -20,7 +20,7 @@ use shardline_admin::{
 };
 use shardline_backup::{archive::failed_replay, server_dump::check_definitions};
 use shardline_local::{
-    saved::{KEEP_DAYS, SavedData, delete_data_directory},
+    saved::{KEEP_DAYS, SavedData, spare_bytes},
     servers::LocalShards,
 };
 use shardline_model::{
@@ -65,10 +65,6 @@ struct Rebuilt {
     address: ServerAddress,
     /// Where it gets its data from.
     source: &'static str,
-    /// The primary's history before the replica was erased.
-    required: GtidHistory,
-    /// The entry with its old data directory, if that is needed only until it has caught up.
-    old_data: Option<PathBuf>,
 }
 
 /// The rebuilds of one shard. Only one runs at a time, so that the other replicas keep their data.
@@ -99,19 +95,11 @@ impl Rebuilds {
 
     /// Notes whether the last rebuilt replica has caught up, or has left.
     pub(super) fn observe(&mut self, look: &ShardProbe) {
-        let Some((Rebuilt { address, required, old_data, .. }, target)) = &mut self.catching_up
-        else {
-            return;
-        };
+        let Some((Rebuilt { address, .. }, target)) = &mut self.catching_up else { return };
         let Some(primary) = look.primary.status() else { return };
         let target = target.get_or_insert_with(|| primary.history.clone());
         let replica =
             look.replicas.iter().find(|it| it.address == *address).and_then(ServerProbe::status);
-        if replica.is_some_and(|it| it.history.contains(target) && it.history.contains(required))
-            && let Some(entry) = old_data.take()
-        {
-            tokio::task::spawn_blocking(move || delete_data_directory(&entry));
-        }
         // After a failover, the target may have commits that no server kept.
         if replica.is_none_or(|it| it.history.contains(target)) || !primary.history.contains(target)
         {
@@ -252,16 +240,13 @@ impl Rebuild {
         // Saving can take hours.
         let premise = Premise::new(shard, None);
         premise.confirm(&supervisor.meta).await?;
-        let required = supervisor.verified_primary(shard).await?.history;
+        supervisor.verified_primary(shard).await?;
 
-        let (address, mut old_data) = (replica.address.clone(), None);
+        let address = replica.address.clone();
         if let Some(local) = &self.local {
             let keep_in: Option<&Path> = match &salvage {
                 Salvage::DataDirectory(path) => Some(path),
-                _ if !has_data || !local.has_room_for_copy(&address).await => None,
-                // The primary may fail before the copy is complete.
-                Salvage::File(path) => Some(old_data.insert(path.clone())),
-                Salvage::Nothing => Some(old_data.insert(self.create_entry()?)),
+                Salvage::File(_) | Salvage::Nothing => None,
             };
             // No claim protects its files, but once it is down only this process restarts it.
             replica.execute("SHUTDOWN").await?;
@@ -272,7 +257,7 @@ impl Rebuild {
         }
         supervisor.update_record(shard, |record| record.forget_data(name)).await?;
 
-        let rebuilt = |source| Rebuilt { address, source, required, old_data };
+        let rebuilt = |source| Rebuilt { address, source };
         if replays_log {
             // With a new server id it accepts all events. The next probe decides who acknowledges.
             replica.follow(&shard.primary, false).await?;
@@ -356,13 +341,13 @@ impl Rebuild {
         let has_undo_data =
             self.supervisor.member(&self.shard.primary).may_lack_undo_data().await?;
         let has_extra = !shared.contains(&status.received());
-        let is_read = coverage == Coverage::Complete
-            && !self.may_be_better_copy(replica, &status, has_extra).await?;
-        if (is_logged && is_read && !has_undo_data && !has_extra)
-            || (is_drained && salvage::databases(replica).await?.is_empty())
-        {
+        if is_drained && salvage::databases(replica).await?.is_empty() {
             return Ok(Salvage::Nothing);
         }
+        let mut needs_all = !is_logged
+            || coverage == Coverage::Partial
+            || self.may_be_better_copy(replica, &status, has_extra).await?;
+
         let directory = self.create_entry()?;
         if has_undo_data && let Err(error) = salvage::save_binlog(replica, &directory).await {
             if self.local.is_some() {
@@ -370,21 +355,42 @@ impl Rebuild {
             }
             return Err(error).inspect_err(|_| drop(std::fs::remove_dir(&directory)));
         }
-        if is_logged && (is_read || has_extra) {
-            match salvage::save_transactions(replica, &shared, &directory).await {
-                Ok(()) if is_read => return Ok(Salvage::File(directory)),
-                // The primary's copy of the other rows is unproven, so they are saved too.
-                Ok(()) => {}
-                Err(error) => {
-                    tracing::warn!(replica = self.name, %error, "cannot save only the extra transactions");
-                }
+        if is_logged
+            && has_extra
+            && let Err(error) = salvage::save_transactions(replica, &shared, &directory).await
+        {
+            tracing::warn!(replica = self.name, %error, "cannot save the extra transactions");
+            needs_all = true;
+        }
+
+        match self.save_all(replica, &directory, needs_all).await {
+            Err(error) if !needs_all => {
+                let text =
+                    format!("cannot save all data of replica {}: {}", self.name, error.message);
+                self.supervisor.note(&self.shard, NoteKind::Refused, &text).await;
+                let is_empty = std::fs::remove_dir(&directory).is_ok();
+                Ok(if is_empty { Salvage::Nothing } else { Salvage::File(directory) })
             }
+            saved => saved.inspect_err(|_| drop(std::fs::remove_dir_all(&directory))),
         }
-        if self.local.is_some() {
-            return Ok(Salvage::DataDirectory(directory));
+    }
+
+    /// Saves all of the replica's data. Unless that is required, it may take half of the free disk space.
+    async fn save_all(
+        &self,
+        replica: &mut Claim,
+        directory: &Path,
+        is_required: bool,
+    ) -> Result<Salvage, OperationError> {
+        let Some(local) = &self.local else {
+            let bytes_max =
+                if is_required { u64::MAX } else { spare_bytes(directory).unwrap_or(0) };
+            salvage::save_dump(replica, directory, &self.supervisor.catalog(), bytes_max).await?;
+            return Ok(Salvage::File(directory.to_owned()));
+        };
+        if !is_required && !local.has_room_for_copy(&replica.address).await {
+            return Err(OperationError::precondition("disk", salvage::NO_ROOM));
         }
-        let dumped = salvage::save_dump(replica, &directory, &self.supervisor.catalog()).await;
-        dumped.inspect_err(|_| drop(std::fs::remove_dir_all(&directory)))?;
-        Ok(Salvage::File(directory))
+        Ok(Salvage::DataDirectory(directory.to_owned()))
     }
 }

@@ -19,6 +19,7 @@ use std::{
     process::Stdio,
 };
 
+pub(super) const NO_ROOM: &str = "that would take more than half of the free disk space";
 const DECODING: [&str; 3] = ["--read-from-remote-server", "--to-last-log", "--verbose"];
 
 /// Writes the replica's whole binary log to `binlog.sql` in `directory`, with readable row images.
@@ -72,16 +73,37 @@ pub(super) async fn databases(replica: &mut Claim) -> Result<Vec<String>, Operat
     Ok(all.filter(|name| is_dumped(name)).collect())
 }
 
-/// Writes all of the replica's databases to `dump.sql` in `directory`.
+/// Writes all of the replica's databases to `dump.sql` in `directory`, or fails after `bytes_max`.
 pub(super) async fn save_dump(
     replica: &mut Claim,
     directory: &Path,
     catalog: &Catalog,
+    bytes_max: u64,
 ) -> Result<(), OperationError> {
     let (address, account) = (replica.address.clone(), replica.account.clone());
     let catalog = catalog.clone();
-    let write = move |file| write_script(&address, &account, &catalog, file).map(drop);
+    let write = move |file| {
+        write_script(&address, &account, &catalog, LimitedFile { file, bytes_left: bytes_max })
+            .map(drop)
+    };
     write_durably(&directory.join("dump.sql"), write).await
+}
+
+struct LimitedFile {
+    file: File,
+    bytes_left: u64,
+}
+
+impl io::Write for LimitedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let left = self.bytes_left.checked_sub(bytes.len() as u64);
+        self.bytes_left = left.ok_or_else(|| io::Error::other(NO_ROOM))?;
+        self.file.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
 }
 
 /// Runs the binlog tool against the replica.

@@ -64,17 +64,16 @@ impl SavedData {
     }
 }
 
-/// Deletes the data directory of an entry, and the entry if it has nothing else.
-pub fn delete_data_directory(entry: &Path) {
-    // What a crash leaves must not look like a usable directory.
-    let partial = entry.join("deleted");
-    match rename_durably(&entry.join("data"), &partial).and_then(|()| fs::remove_dir_all(partial)) {
-        Ok(()) => drop(fs::remove_dir(entry)),
-        Err(error) => tracing::warn!(?entry, %error, "cannot delete a replaced data directory"),
-    }
+/// Half of the free space on a directory's file system: what an optional copy may take.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn spare_bytes(directory: &Path) -> io::Result<u64> {
+    let disk = rustix::fs::statvfs(directory)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize) / 2)
 }
 
-/// Whether a copy of a directory would take at most half of the free space on its file system.
+/// Whether a copy of a directory fits into the [`spare_bytes`] beside it.
 pub(crate) fn has_room_for_copy(directory: &Path) -> io::Result<bool> {
     let (mut bytes, mut open) = (0, vec![directory.to_owned()]);
     while let Some(next) = open.pop() {
@@ -84,8 +83,7 @@ pub(crate) fn has_room_for_copy(directory: &Path) -> io::Result<bool> {
             open.extend(metadata.is_dir().then(|| entry.path()));
         }
     }
-    let disk = rustix::fs::statvfs(directory)?;
-    Ok(bytes <= disk.f_bavail.saturating_mul(disk.f_frsize) / 2)
+    Ok(bytes <= spare_bytes(directory)?)
 }
 
 /// Renames a file or directory, and flushes the new name to disk.

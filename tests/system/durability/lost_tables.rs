@@ -57,8 +57,22 @@ async fn the_most_advanced_replica_is_not_promoted_without_a_table() -> Result<(
 async fn a_rebuild_saves_the_rows_that_the_primary_has_lost() -> Result<()> {
     let mut group = start_damaged(0, "DELETE FROM d.t").await?;
     sql::run(&mut group.server(0, 1).connect().await?, &["FLUSH QUERY CACHE"]).await?;
-    group.wait_journal(0, "was rebuilt").await?;
+    expect_saved_row(&group).await
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuild_saves_rows_whose_loss_nothing_suggests() -> Result<()> {
+    let mut group = start_damaged(0, "DELETE FROM d.t").await?;
+    let former_primary =
+        ["STOP REPLICA", "RESET REPLICA ALL", "SET gtid_domain_id = 42", "CREATE DATABASE errant"];
+    group.cluster.proxies[0].process.freeze()?;
+    sql::run(&mut group.server(0, 1).connect().await?, &former_primary).await?;
+    group.cluster.proxies[0].process.thaw()?;
+    expect_saved_row(&group).await
+}
+
+async fn expect_saved_row(group: &ReplicatedCluster) -> Result<()> {
+    group.wait_journal(0, "was rebuilt").await?;
     let mut saved = Vec::new();
     for entry in fs::read_dir(group.saved())? {
         saved.extend(fs::read(entry?.path().join("dump.sql"))?);

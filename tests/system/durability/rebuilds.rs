@@ -265,25 +265,15 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_old_directory_stays_until_the_replica_has_caught_up() -> Result<()> {
+    async fn the_old_directory_outlasts_the_rebuild() -> Result<()> {
         let mut cluster = start().await?;
-        // A replay of the binlog spends five seconds here.
-        let slow = ["SET binlog_format = STATEMENT", "INSERT INTO d.t VALUES (1, SLEEP(5))"];
-        sql::run(&mut cluster.connect_shard("s1").await?, &slow).await?;
-        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await?;
         write_on_replica(&mut cluster).await?;
         wait_for_journal(&cluster, "was rebuilt from").await?;
-        let [is_kept, _] = saved_files(&cluster)?;
-        if !is_kept {
-            sql::value(&mut cluster.connect_shard("s1-r1").await?, "SELECT 1 FROM d.t").await?;
-        }
-        wait::until("only the transactions remain", HANG, || async {
-            ensure!(saved_files(&cluster)? == [false, true]);
-            Ok(())
-        })
-        .await?;
+        sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (1, 1)"]).await?;
+        wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await?;
 
         cluster.stop().await?;
+        ensure!(saved_files(&cluster)? == [true, true]);
         std::fs::write(cluster.dir().join("run.json"), "")?;
         cluster.restart(&[]).await?;
         wait_for_row(&cluster, "s1-r1", "SELECT 1 FROM d.t").await
