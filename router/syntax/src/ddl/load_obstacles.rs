@@ -68,6 +68,14 @@ impl<'a> ShownTable<'a> {
         (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
     }
 
+    /// The name of each CHECK constraint, and whether it is enforced.
+    pub fn checks(&self) -> impl Iterator<Item = (&str, bool)> {
+        self.elements.iter().filter_map(|it| {
+            let ElementKind::Check { name, .. } = &it.kind else { return None };
+            Some((name.as_str(), !self.line(it).ends_with(super::mariadb::NOT_ENFORCED)))
+        })
+    }
+
     /// The constraints that depend on the time zone. MySQL has no way to skip them.
     pub fn zone_dependent_checks(&self) -> Vec<ZoneDependentCheck<'a>> {
         self.elements.iter().filter_map(|it| self.zone_dependent_check(it)).collect()

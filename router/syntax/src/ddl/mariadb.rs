@@ -5,7 +5,7 @@ use shardline_lexer::{SqlMode, TokenKind, literal::unquote};
 
 /// MariaDB skips comments for MySQL 5.7 and later.
 const INVISIBLE: &str = "/*!80023 INVISIBLE */";
-const NOT_ENFORCED: &str = "/*!80016 NOT ENFORCED */";
+pub(super) const NOT_ENFORCED: &str = "/*!80016 NOT ENFORCED */";
 
 impl ShownTable<'_> {
     /// The text for a utf8mb4 session on MariaDB. It has no CHECK that is not enforced.

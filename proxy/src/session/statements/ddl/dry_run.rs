@@ -134,7 +134,7 @@ pub(super) async fn dry_run_alter(
     let retargeted = retargeted.ok_or_else(|| not_found("ALTER TABLE"))?;
     let afterwards = if renames { &moved } else { &copy };
     let made = async |exec: &mut Executor| {
-        let before = make_copy(exec, shard, table, &copy).await?;
+        let before = make_copy(exec, shard, table, &copy, sql).await?;
         run_ddl(exec, shard, &retargeted).await?;
         let (definition, keys, after) = read_copy(exec, shard, afterwards).await?;
         Ok((definition, keys, before, after))
@@ -192,7 +192,7 @@ pub(super) async fn reads_all_rows(
     let made = async |exec: &mut Executor| {
         let keys = |text: String| ShownTable::parse(&text).foreign_keys("").len();
         let (keys_before, before) =
-            (keys(make_copy(exec, shard, table, &copy).await?), index_ids(exec).await?.rows);
+            (keys(make_copy(exec, shard, table, &copy, sql).await?), index_ids(exec).await?.rows);
         run_ddl(exec, shard, &retargeted).await?;
         let text = definition_text(exec, shard, if table == now { &copy } else { &moved }).await?;
         let after = index_ids(exec).await?.rows;
@@ -371,15 +371,19 @@ pub(super) async fn run_ddl(
     exec.on_shard(shard, &sql).await.map(drop)
 }
 
-/// Creates an empty copy of the table and returns its definition text.
+/// Creates an empty copy of the table for `alter`, and returns its definition text.
 pub(super) async fn make_copy(
     exec: &mut Executor,
     shard: ShardId,
     table: &TableName,
     copy: &TableName,
+    alter: &[u8],
 ) -> Result<String, Failure> {
     let text = definition_text(exec, shard, table).await?;
-    if ShownTable::parse(&text).foreign_keys("").is_empty() {
+    let alter = String::from_utf8_lossy(alter).to_lowercase();
+    let names_check = !exec.mode.is_mariadb()
+        && ShownTable::parse(&text).checks().any(|(name, _)| alter.contains(&name.to_lowercase()));
+    if ShownTable::parse(&text).foreign_keys("").is_empty() && !names_check {
         let like = format!(
             "CREATE TABLE {} LIKE {}",
             crate::cluster::schema::full_name(copy),
@@ -388,7 +392,7 @@ pub(super) async fn make_copy(
         run_ddl(exec, shard, like.as_bytes()).await?;
         return definition_text(exec, shard, copy).await;
     }
-    // CREATE TABLE .. LIKE omits foreign keys.
+    // CREATE TABLE .. LIKE omits foreign keys, and on MySQL renames CHECK constraints.
     let create =
         retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None);
     let create = create.ok_or_else(|| not_found("CREATE TABLE"))?;

@@ -43,7 +43,7 @@ pub(super) async fn run(exec: &mut Executor, trial: &Trial, sql: &[u8]) -> Resul
     let notes = std::mem::take(&mut exec.diagnostics);
     for (shard, _) in maintain::asked_shards(exec).into_iter().skip(1) {
         let tried = async |exec: &mut Executor| {
-            make_copy(exec, shard, table, &copy).await?;
+            make_copy(exec, shard, table, &copy, sql).await?;
             let own = exec.state.clone();
             exec.state.set_variable("sql_mode", exact.clone()).map_err(|it| internal(&it))?;
             if exec.mode.is_mariadb() {
