@@ -130,6 +130,7 @@ impl ControlPlane {
         }
         if !result.may_lose.is_empty() {
             result.may_lose.extend(schema_changes_since(&catalog, current_unix_s));
+            result.may_lose.extend(moves_since(&catalog, current_unix_s));
             result.may_lose.extend(counters::warning(&catalog, shard.id));
             result.may_lose.extend(is_moving.then(|| {
                 "rows of open moves; their copies on other shards are saved to a file, which \
@@ -152,6 +153,20 @@ async fn last_current_unix_s(
     let stamp = supervisor.status_despite_fence(shard).await?.instance.stamp_unix_s;
     // A blank server has no stamp, and gets the current definitions.
     Ok(if stamp == 0 { u64::MAX } else { stamp })
+}
+
+/// A move or a reshard may have brought rows of any age to the shard, and deleted them elsewhere.
+fn moves_since(catalog: &Catalog, unix_s: u64) -> Option<String> {
+    let moves = catalog
+        .jobs
+        .values()
+        .filter(|it| it.kind != JobKind::Schema && it.created_unix_s >= unix_s);
+    let ids = Vec::from_iter(moves.map(|it| it.id.0.to_string())).join(", ");
+    (!ids.is_empty()).then(|| {
+        format!(
+            "rows of any age that were moved to the shard in that time; see jobs {ids} in SHOW JOBS"
+        )
+    })
 }
 
 /// Describes the schema changes that a server may lack.
