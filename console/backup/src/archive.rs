@@ -40,6 +40,8 @@ pub mod fetch;
 mod files;
 mod large_statements;
 mod server_programs;
+mod shard_load;
 mod unresolved;
+mod zone_constraints;
 
 pub mod restore;

@@ -30,6 +30,7 @@ pub mod configuration;
 pub mod take;
 
 mod checkpoint;
+pub(crate) mod checks;
 pub(crate) mod create_table;
 mod foreign_keys;
 mod insert_pool;

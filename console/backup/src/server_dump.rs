@@ -146,7 +146,9 @@ pub fn write_rows(
     })
 }
 
-fn block_on<T>(work: impl Future<Output = Result<T, OperationError>>) -> Result<T, OperationError> {
+pub(crate) fn block_on<T>(
+    work: impl Future<Output = Result<T, OperationError>>,
+) -> Result<T, OperationError> {
     // The caller's runtime may shut down meanwhile, and its timers would then panic.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| OperationError::failed("dump", error.to_string()))?;

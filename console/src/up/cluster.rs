@@ -157,7 +157,7 @@ impl Cluster {
             Some(past) => Some(restore::restore_servers(past, folder, &mut seed, &account).await?),
             None => None,
         };
-        let warning = restored.as_ref().and_then(restore::RestoredState::warning);
+        let warnings = Vec::from_iter(restored.iter().flat_map(restore::RestoredState::warnings));
         let meta = self.start_meta(running, &state).await?;
         if let Some(restored) = restored {
             restored.plant(&meta).await?;
@@ -206,7 +206,7 @@ impl Cluster {
             },
         );
         let warnings =
-            describe(&paused(&meta.catalog())).into_iter().chain(warning).chain(failed_servers);
+            describe(&paused(&meta.catalog())).into_iter().chain(warnings).chain(failed_servers);
         run.headline.extend(warnings.map(|text| format!("\n! {text}")));
         folder.publish(&run)?;
         let link = api.map(|api| api.login_link()).transpose()?;

@@ -33,6 +33,8 @@ pub(super) struct RestoredState {
     catalog: Catalog,
     /// The settings that the servers have taken from the original's.
     options: BTreeSet<String>,
+    /// The statements that enforce the constraints which the recovery has lifted.
+    lifted: BTreeSet<String>,
     lives: BTreeSet<Incarnation>,
     /// The next AUTO_INCREMENT value of each table.
     numbers: BTreeMap<TableId, u64>,
@@ -130,7 +132,7 @@ pub(super) async fn restore_servers(
         roots: None,
     };
     let own = server_options(&homes, &login).await?;
-    past.bring(&homes, &login).await?;
+    let lifted = past.bring(&homes, &login).await?;
     for shard in &seed.shards {
         drop(fs::remove_file(&folder.zone_files(&shard.name)[0]));
     }
@@ -144,8 +146,13 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
-    let mut restored =
-        RestoredState { catalog, options, lives: BTreeSet::new(), numbers: BTreeMap::new() };
+    let mut restored = RestoredState {
+        catalog,
+        options,
+        lifted,
+        lives: BTreeSet::new(),
+        numbers: BTreeMap::new(),
+    };
     for home in homes.values() {
         let mut server = Server::connect("restored", &home.address, &login).await?;
         restored.lives.extend(read_incarnations(&mut server).await?);
@@ -175,14 +182,18 @@ async fn server_options(
 }
 
 impl RestoredState {
-    /// Names the settings that a restart would lose, if there are any.
-    pub(super) fn warning(&self) -> Option<String> {
+    /// Names the settings that a restart would lose, and the lifted constraints.
+    pub(super) fn warnings(&self) -> Vec<String> {
         let options = Vec::from_iter(self.options.iter().cloned()).join(" ");
-        (!options.is_empty()).then(|| {
+        let options = (!options.is_empty()).then(|| {
             format!(
                 "to keep the original's settings after a restart, add to local.options: {options}"
             )
-        })
+        });
+        let lifted = self.lifted.iter().map(|sql| {
+            format!("a constraint or index depends on the session; before you admit clients, run with the application's time zone and SQL mode: {sql}")
+        });
+        options.into_iter().chain(lifted).collect()
     }
 
     /// Writes the restored state to a new metadata service.

@@ -201,6 +201,12 @@ impl ZoneFinder {
         Ok(Some(finder))
     }
 
+    /// Tries this zone first for every row.
+    pub fn prefer(&mut self, zone: String) {
+        self.zones.insert(0, RowSettings::in_zone(zone));
+        self.preferred += 1;
+    }
+
     async fn create<Q: Query>(server: &mut Q, table: &TableSchema) -> Result<Self, Q::Error> {
         let (finder, create) = Self::plan(table);
         server.query(format!("DROP TEMPORARY TABLE IF EXISTS {}", finder.probe).as_bytes()).await?;

@@ -56,3 +56,4 @@ mod stored_programs;
 mod unlocked_reads;
 mod unlogged_settings;
 mod unusual_tables;
+mod zone_constraints;

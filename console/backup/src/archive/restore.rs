@@ -1,20 +1,19 @@
 //! Point-in-time recovery onto new servers: loads each shard's dump, then replays its binlog.
 
 use super::{
-    accounts::without_accounts,
     binlog_window::read_window,
     consistent_cut::{LocalTransaction, compute_cut},
     directory::ArchiveDir,
     files::unpack,
-    large_statements::split,
-    log_file::{files_after, start},
     point_index::RecoveryTarget,
-    record::{BaseDump, DumpFormat, RecoveryPoint},
+    record::{DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
     rivals, server_programs,
-    tools::{LoginFile, Tool, Toolset},
+    shard_load::{ShardLoad, without_idle_domains},
+    tools::{LoginFile, Toolset},
+    zone_constraints::Lifted,
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
 use shardline_admin::{
@@ -22,7 +21,7 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, number},
 };
-use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
+use shardline_binlog::gtid::executed::ExecutedGtids;
 use shardline_local::{self as local, ServerBinaries};
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
@@ -32,18 +31,10 @@ use shardline_mysql::account::Account;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Write},
+    io::BufReader,
     path::{Path, PathBuf},
-    process::{ChildStdin, Stdio},
     sync::Arc,
 };
-
-/// The largest packet size that the servers accept.
-const PACKETS: &str = "--max-allowed-packet=1G";
-/// MariaDB does not log a replayed transaction that has only savepoints. If that was the last one,
-/// this statement takes its GTID, so that the server shows the position that it has reached.
-const CONSUME_LAST_GTID: &str = "\nEXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0, \
-     'CREATE DATABASE IF NOT EXISTS _shardline', 'DO 0');\n";
 
 /// A recovery point in an archive, with the plan to restore each shard to it.
 #[derive(Clone, Debug)]
@@ -201,7 +192,8 @@ impl RecoveryPlan {
         self.remainder.as_ref().map_or(self.point.at_ms, |it| it.until_s * 1_000)
     }
 
-    /// Restores all shards to the state that a crash at the recovery point would have left.
+    /// Restores all shards to the state that a crash at the recovery point would have left. Returns
+    /// the statements that enforce the constraints which it had to lift.
     ///
     /// # Errors
     /// A file is corrupt or a server returns an error. The servers are then unusable.
@@ -209,12 +201,12 @@ impl RecoveryPlan {
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<(), OperationError> {
+    ) -> Result<BTreeSet<String>, OperationError> {
         let past = self.clone();
         let past = blocking(move || past.advance_to_consistent_cut()).await?;
         // Avoid a flush per transaction: after a power loss the restore starts over anyway.
         let usual = relax_durability(homes, login).await?;
-        past.load_all(homes, login).await?;
+        let lifted = past.load_all(homes, login).await?;
         for (shard, settings) in usual {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
@@ -224,17 +216,17 @@ impl RecoveryPlan {
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
-        Ok(())
+        Ok(lifted.into_iter().flatten().map(|it| it.enforce).collect())
     }
 
     async fn load_all(
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<(), OperationError> {
+    ) -> Result<Vec<Vec<Lifted>>, OperationError> {
         let loads = self.routes.iter().map(|(shard, route)| {
             let home = homes.get(shard).cloned();
-            let (past, shard, route) = (Arc::new(self.clone()), *shard, route.clone());
+            let (place, shard, route) = (self.place.clone(), *shard, route.clone());
             let login = login.clone();
             async move {
                 let missing = || {
@@ -247,7 +239,16 @@ impl RecoveryPlan {
                 if kit.dialect == Dialect::Mariadb {
                     server.run("RESET MASTER TO 2").await?;
                 }
-                blocking(move || past.load(shard, &route, &home, &login, &kit)).await
+                let load = ShardLoad {
+                    place,
+                    shard,
+                    login: LoginFile::write(&home.scratch, &home.address, &login, kit.dialect)?,
+                    log: home.scratch.with_extension("said"),
+                    address: home.address,
+                    account: login,
+                    kit,
+                };
+                blocking(move || load.run(&route)).await
             }
         });
         futures_util::future::join_all(loads).await.into_iter().collect()
@@ -272,134 +273,6 @@ impl RecoveryPlan {
                 unpack(&copy, &data(name), programs, login)?;
             }
         }
-        Ok(())
-    }
-
-    /// Loads a shard's dump, then replays its binlog ranges in order.
-    fn load(
-        &self,
-        shard: ShardId,
-        route: &ReplayPlan,
-        home: &RestoreTarget,
-        login: &Account,
-        kit: &Toolset,
-    ) -> Result<(), OperationError> {
-        let (login, log) = (
-            LoginFile::write(&home.scratch, &home.address, login, kit.dialect)?,
-            home.scratch.with_extension("said"),
-        );
-        let BaseDump { began_ms, form, bytes, .. } = route.base;
-        tracing::info!(%shard, bytes, "loading shard dump");
-        let environment = Some(self.place.environment(shard, began_ms)).filter(|it| it.exists());
-        // A physical dump has already been unpacked.
-        let dump = (form == DumpFormat::Statements).then(|| self.place.dump(shard, began_ms, form));
-        for path in environment.into_iter().chain(dump) {
-            self.run_client(kit, &login, &log, &["--force"], |mut stdin| {
-                stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
-                let dump = zstd::Decoder::new(open(&path).map_err(io::Error::other)?);
-                io::copy(&mut dump?, &mut stdin).map(|_| ())
-            })?;
-        }
-        for stretch in &route.stretches {
-            self.replay(shard, stretch, kit, &login, &log)?;
-        }
-        drop(std::fs::remove_file(&log));
-        Ok(())
-    }
-
-    /// Runs the command-line client to completion, with `write` feeding its stdin.
-    fn run_client(
-        &self,
-        kit: &Toolset,
-        login: &LoginFile,
-        log: &Path,
-        options: &[&str],
-        write: impl FnOnce(ChildStdin) -> io::Result<()>,
-    ) -> Result<(), OperationError> {
-        let (mut client, tool) = (kit.command(Tool::Client)?, kit.tool(Tool::Client));
-        client
-            .arg(login.argument())
-            .args(["--binary-mode", "--comments", PACKETS])
-            .args(options)
-            .stdin(Stdio::piped());
-        client.stdout(Stdio::null()).stderr(self.place.create(log)?);
-        let mut client = tool.start(&mut client)?;
-        let written = client.stdin.take().map_or(Ok(()), write);
-        let status = client.wait().map_err(|error| tool.failed(&error.to_string()))?;
-        // The server's error is more useful than a broken pipe.
-        check_client_errors(tool, log)?;
-        tool.ended(status, log)?;
-        written.map_err(|error| tool.failed(&error.to_string()))
-    }
-
-    /// Replays one binlog range.
-    fn replay(
-        &self,
-        shard: ShardId,
-        stretch: &BinlogRange,
-        kit: &Toolset,
-        login: &LoginFile,
-        log: &Path,
-    ) -> Result<(), OperationError> {
-        let mut files = files_after(self.place.logs(shard, stretch.run), &stretch.from)?;
-        // A later file may be damaged, or still growing.
-        files.retain(|file| !start(file).is_ok_and(|it| it.is_some_and(|it| it.has(&stretch.to))));
-        let mut copies = Vec::new();
-        for (at, file) in files.iter_mut().enumerate() {
-            let copy = log.with_extension(format!("binlog-{at}"));
-            if split(&self.place, file, &copy)? {
-                file.clone_from(&copy);
-                copies.push(copy);
-            }
-        }
-        if files.is_empty() {
-            return Ok(());
-        }
-        tracing::info!(%shard, from = %stretch.from, to = %stretch.to, "replaying shard binlog");
-        let (mut reader, tool) = (kit.own_binlog_reader()?, kit.tool(Tool::Binlog));
-        reader.args(["--no-defaults", "--verify-binlog-checksum"]);
-        match (&stretch.from, &stretch.to) {
-            // Skip transactions that are already applied or lie past the target.
-            (from, ExecutedGtids::Mysql(to)) => {
-                let wanted = match from {
-                    ExecutedGtids::Mysql(from) => to.without(from),
-                    ExecutedGtids::Mariadb(_) => to.clone(),
-                };
-                reader.arg(format!("--include-gtids={wanted}"));
-            }
-            (from, to) => {
-                // Its own check of the range fails for a replication domain that is idle.
-                reader.args(["--skip-annotate-row-events", "--loose-skip-gtid-strict-mode"]);
-                let to = without_idle_domains(to, from);
-                let from = from.to_string();
-                if !from.is_empty() {
-                    reader.arg(format!("--start-position={from}"));
-                }
-                reader.arg(format!("--stop-position={to}"));
-            }
-        }
-        reader.args(files).stdin(Stdio::null());
-        let said = log.with_extension("read");
-        reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
-        let mut reader = tool.start(&mut reader)?;
-        let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
-        let applied = self.run_client(kit, login, log, &[], |mut stdin| {
-            // The binary log does not record that a session had lifted these checks.
-            stdin.write_all(
-                b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
-            )?;
-            if let Some(text) = text {
-                without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
-            }
-            match kit.dialect {
-                Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),
-                Dialect::Mysql => Ok(()),
-            }
-        });
-        let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
-        applied?;
-        tool.ended(read, &said)?;
-        copies.iter().chain([&said]).for_each(|file| drop(std::fs::remove_file(file)));
         Ok(())
     }
 
@@ -449,38 +322,6 @@ impl RecoveryPlan {
             _ => Ok(()),
         }
     }
-}
-
-/// The MariaDB replication domains of `to` that have transactions after `from`.
-fn without_idle_domains(to: &ExecutedGtids, from: &ExecutedGtids) -> ExecutedGtids {
-    let ExecutedGtids::Mariadb(position) = to else { return to.clone() };
-    let active = position.iter().filter(|it| !from.has(&ExecutedGtids::of(Gtid::Mariadb(*it))));
-    ExecutedGtids::Mariadb(active.collect())
-}
-
-/// Fails on any error that the client has passed over, except for a trigger that names a dropped
-/// column. Dumps from `mariadb-dump` may have one, and a server does not create it.
-fn check_client_errors(tool: Tool, log: &Path) -> Result<(), OperationError> {
-    for line in BufReader::new(open(log)?).split(b'\n') {
-        let line = line.map_err(|error| tool.failed(&error.to_string()))?;
-        let error = String::from_utf8_lossy(&line);
-        let is_of_trigger = [" in 'NEW'", " in 'OLD'"].iter().any(|end| error.ends_with(end));
-        if error.starts_with("ERROR 1054 ") && is_of_trigger {
-            tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
-        } else if error.starts_with("ERROR") {
-            return Err(tool.failed(&error).hint(
-                "if the original's servers had plugins, keys or other settings, run `up --archive` \
-                 with a --config file that has them in local.options",
-            ));
-        }
-    }
-    Ok(())
-}
-
-fn open(path: &Path) -> Result<File, OperationError> {
-    File::open(path).map_err(|error| {
-        OperationError::failed("files", format!("cannot open {}: {error}", path.display()))
-    })
 }
 
 /// Disables flushing at commit. Returns the statement that restores each server's settings.

@@ -1,7 +1,7 @@
 //! Adds foreign keys to restored tables. With `foreign_key_checks` off, a server lets a parent lose
 //! the index or the column type that a key needs, but it rejects such a key as a new one.
 
-use super::{manifest::TableEntry, session::Session, target::Target};
+use super::{checks::violated_check, manifest::TableEntry, session::Session, target::Target};
 use shardline_admin::error::OperationError;
 use shardline_model::{
     sql::{quote_identifier, quote_qualified},
@@ -42,12 +42,15 @@ pub(super) async fn add(
         return Ok(notes);
     }
     match session.run(&alter(constraints)).await {
-        Err(error) if is_malformed(&error) => {}
+        Err(error) if is_malformed(&error) || violated_check(&error.message).is_some() => {}
         added => return added.map(|()| notes),
     }
     for key in constraints {
         match session.run(&alter(&[key])).await {
             Err(error) if is_malformed(&error) => notes.push(omission(table, key)),
+            Err(error) if violated_check(&error.message).is_some() => {
+                session.run(&(alter(&[key]) + " NOT ENFORCED")).await?;
+            }
             added => added?,
         }
     }

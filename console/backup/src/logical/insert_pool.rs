@@ -2,6 +2,7 @@
 //! shards busy.
 
 use super::{
+    checks,
     progress::Progress,
     session::{Login, Session},
 };
@@ -16,6 +17,8 @@ use tokio::sync::Semaphore;
 pub(super) struct Insert {
     /// The `SET` statement that it needs.
     pub(super) settings: String,
+    /// Quoted and qualified.
+    pub(super) table: String,
     pub(super) sql: Vec<u8>,
     pub(super) rows: u64,
 }
@@ -78,7 +81,7 @@ impl Sink for InsertPool {
         if settings != insert.settings {
             session.run(&insert.settings).await?;
         }
-        session.run_with_retries(&insert.sql).await?;
+        checks::insert(&mut session, &insert.table, &insert.sql).await?;
         self.progress.count(insert.rows, insert.sql.len() as u64);
         self.idle.lock().push((session, insert.settings));
         Ok(())

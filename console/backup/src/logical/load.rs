@@ -234,7 +234,11 @@ impl<'a> FileWriter<'a> {
     async fn send(&self, owner: Option<ShardId>, insert: Insert) -> Result<(), OperationError> {
         // A long row must leave memory before the next is read.
         let is_long = insert.sql.len() > 2 * STATEMENT_BYTES;
-        let insert = Insert { settings: self.settings.clone(), ..insert };
+        let table = shardline_model::sql::quote_qualified(
+            &self.table.entry.database,
+            &self.table.entry.name,
+        );
+        let insert = Insert { table, settings: self.settings.clone(), ..insert };
         self.applier.send(owner.map_or(0, |shard| shard.0 as usize), insert).await;
         if is_long || self.applier.has_failed() { self.applier.wait().await } else { Ok(()) }
     }

@@ -3,6 +3,7 @@
 
 use super::{
     checkpoint::{Checkpoint, CheckpointWriter},
+    checks,
     compare::compare,
     counters,
     create_table::{
@@ -96,6 +97,7 @@ pub async fn restore(
             restored => break restored?,
         }
     };
+    notes.extend(checks::notes(target, manifest).await?);
     progress.begin("checking foreign keys", 0);
     notes.extend(orphans::find(target, manifest, replaced).await?);
     notes.extend(losses(manifest).iter().map(|loss| format!("not in the backup: {loss}")));

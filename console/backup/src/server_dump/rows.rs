@@ -12,9 +12,11 @@ use shardline_binlog::{literal, undo::Generated};
 use shardline_codec::{
     ColumnCodec, Row,
     definition::{ColumnSchema, TableSchema},
-    generated::{RowSettings, ZoneFinder},
+    generated::{RowSettings, UTC, ZoneFinder, set_time_zone},
+    virtual_index::zone_dependent_indexes,
 };
 use shardline_model::sql::quote_identifier;
+use shardline_replicate::verify::virtual_index::{IndexZone, candidate_zones, find_zone};
 use shardline_syntax::ddl::{ShownTable, UnusedVirtualColumns};
 
 /// A statement ends once its values have this many bytes.
@@ -50,7 +52,12 @@ pub(super) async fn dump_table(
         sink.execute(b"SET system_versioning_insert_history = 1").await?;
     }
     let zones = ZoneFinder::open_with_variables(&mut control.connection, &schema).await;
-    let zones = zones.map_err(|error| control.failed(error))?;
+    let mut zones = zones.map_err(|error| control.failed(error))?;
+    if let Some(finder) = &mut zones
+        && let Some(zone) = index_zone(&schema, snapshot, control).await?
+    {
+        finder.prefer(zone);
+    }
     let mut writer = RowWriter { verb, schema: &schema, zones, control, sink, lost_geometries: 0 };
 
     let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
@@ -92,6 +99,31 @@ pub(super) async fn dump_table(
     }
     // This releases the table's metadata lock.
     snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await.map(drop)
+}
+
+/// The zone in which the table's virtual indexes were written, unless that is the server's default.
+async fn index_zone(
+    schema: &TableSchema,
+    snapshot: &mut Source,
+    control: &mut Source,
+) -> Result<Option<String>, OperationError> {
+    if zone_dependent_indexes(schema).is_empty() {
+        return Ok(None);
+    }
+    let zones = candidate_zones(&mut control.connection).await.map_err(|it| control.failed(it))?;
+    match find_zone(&mut snapshot.connection, schema, &zones).await {
+        Ok(IndexZone::Default) => Ok(None),
+        Ok(IndexZone::Other(zone)) => Ok(Some(zone)),
+        // A damaged index must not keep the rows from being copied.
+        found => {
+            tracing::warn!(
+                table = schema.qualified(),
+                ?found,
+                "no time zone gives all index entries; the copy uses the default one"
+            );
+            snapshot.rows(&set_time_zone(UTC)).await.map(|_| None)
+        }
+    }
 }
 
 /// The columns to add after the rows, if an INSERT could not compute one of them.

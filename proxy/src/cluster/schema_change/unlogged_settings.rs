@@ -5,8 +5,8 @@
 use crate::error::SqlError;
 use shardline_backend::state::SessionState;
 use shardline_ddl::explicit_defaults::{with_engine, with_week_mode};
-use shardline_model::replay::is_unlogged;
-use shardline_router::lexer::SqlMode;
+use shardline_model::{catalog::Catalog, replay::is_unlogged};
+use shardline_router::{lexer::SqlMode, plan::DdlKind};
 
 /// Those that affect the table itself.
 const UNLOGGED: [&str; 6] = [
@@ -35,6 +35,28 @@ pub(crate) fn stopword_warning(state: &SessionState, sql: &[u8]) -> Option<Strin
     Some(format!(
         "Replicas, restores and table rebuilds use the servers' {name}, not this session's; \
          set it on every server"
+    ))
+}
+
+/// The warning for a table whose values or index entries MariaDB's replication may change.
+pub(crate) fn time_zone_warning(
+    state: &SessionState,
+    mode: SqlMode,
+    catalog: &Catalog,
+    ddl: &DdlKind,
+) -> Option<String> {
+    let (DdlKind::CreateTable { table, .. } | DdlKind::AlterTable { table, .. }) = ddl else {
+        return None;
+    };
+    let has_replicas = catalog.shards.values().any(|it| !it.replicas.is_empty());
+    state.variable("time_zone").filter(|_| has_replicas && mode.is_mariadb())?;
+    let table = catalog.table(&table.database, &table.table)?;
+    let (column, _) = table
+        .generated_columns()
+        .find(|(it, expression)| table.reads_time_zone(&it.name, expression))?;
+    Some(format!(
+        "Replicas compute column '{}' and its indexes in the servers' default time zone; write this table only in that zone",
+        column.name
     ))
 }
 

@@ -34,7 +34,7 @@ mod reshard_keys;
 pub(super) use dry_run::dry_run_program;
 
 use super::{audit_log::AuditCategory, implicit_commit::commit_before};
-use crate::cluster::schema_change::unlogged_settings::stopword_warning;
+use crate::cluster::schema_change::unlogged_settings::{stopword_warning, time_zone_warning};
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
     error::{SqlError, failure::Failure, number},
@@ -205,7 +205,9 @@ impl Session {
         if let DdlKind::CreateTable { table, .. } = &ddl.kind {
             Box::pin(self.colocate_awaiting(table, deadline)).await?;
         }
-        if let Some(warning) = stopword_warning(&self.exec.state, &ddl.sql) {
+        let zone =
+            time_zone_warning(&self.exec.state, self.exec.mode, &self.exec.catalog(), &ddl.kind);
+        for warning in stopword_warning(&self.exec.state, &ddl.sql).into_iter().chain(zone) {
             self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, warning);
         }
         self.exec.note_affected(affected_rows);

@@ -5,10 +5,14 @@ use crate::{
     chunk::{Chunker, KeyedTable},
     key::{KEYS_MAX, Key, KeyRange},
 };
-use shardline_binlog::literal;
+use shardline_binlog::{
+    literal,
+    undo::{NAMED_ZONES, UtcOffset},
+};
 use shardline_codec::{
     Query, Row,
     definition::TableSchema,
+    generated::{UTC, set_time_zone},
     virtual_index::{VirtualIndex, zone_dependent_indexes},
 };
 use shardline_model::sql::quote_identifier;
@@ -19,6 +23,8 @@ use shardline_syntax::ddl::ShownTable;
 pub const SAMPLE_ROWS: usize = 20_000;
 /// A row that changes and changes back between two counts looks missing, so they are repeated.
 const ATTEMPTS: usize = 5;
+/// Maximum number of scans of a table in [`find_zone`].
+const SCANS_MAX: usize = 16;
 /// What to do about the result of [`find_local_index`].
 pub const REMEDY: &str =
     "drop the index until the copy has finished, or index a STORED column instead";
@@ -65,11 +71,91 @@ pub async fn is_from_other_zone<Q: Query>(
     let mut chunker = Chunker::new(&table, Key::new());
     for _ in 0..rows / KEYS_MAX {
         let Some(range) = chunker.next(server, KEYS_MAX as u64).await? else { break };
-        if misses_rows(server, (schema, &table), index, &range).await? {
+        if misses_rows(server, (schema, &table), index, &range, ATTEMPTS).await? {
             return Ok(Some(true));
         }
     }
     Ok(Some(false))
+}
+
+/// The time zone that gives all entries of a table's virtual indexes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IndexZone {
+    /// The server's default. Also if the table has no such index that can be searched.
+    Default,
+    /// Only another one.
+    Other(String),
+    /// None was found.
+    Mixed,
+}
+
+/// Lists the zones for [`find_zone`], beginning with the server's default. Call it outside a transaction.
+///
+/// # Errors
+/// A query fails.
+pub async fn candidate_zones<Q: Query>(server: &mut Q) -> Result<Vec<String>, Q::Error> {
+    let first = |rows: Vec<Row>| rows.into_iter().filter_map(|it| text(&it, 0));
+    let default = first(server.query(b"SELECT @@global.time_zone").await?);
+    // The account may be unable to read them.
+    let named = first(server.query(NAMED_ZONES.as_bytes()).await.unwrap_or_default());
+    Ok(default.chain(UtcOffset::all().iter().map(UtcOffset::to_string)).chain(named).collect())
+}
+
+/// Looks up every row. The session must be in UTC, and read from a snapshot.
+///
+/// # Errors
+/// A query fails.
+pub async fn find_zone<Q: Query>(
+    server: &mut Q,
+    schema: &TableSchema,
+    candidates: &[String],
+) -> Result<IndexZone, Q::Error> {
+    let mut indexes = zone_dependent_indexes(schema);
+    indexes.retain(|it| is_searchable(schema, it));
+    let table = KeyedTable::read(server, &schema.database, &schema.name).await?;
+    let Some(table) = table else { return Ok(IndexZone::Default) };
+    // A write in another zone leaves the row's old entry.
+    for index in &indexes {
+        let [entries, rows] = [&index.name, "PRIMARY"].map(|name| {
+            format!(
+                "SELECT COUNT(*) FROM {} FORCE INDEX ({})",
+                schema.qualified(),
+                quote_identifier(name)
+            )
+        });
+        let entries = server.query(entries.as_bytes()).await?;
+        if entries != server.query(rows.as_bytes()).await? {
+            return Ok(IndexZone::Mixed);
+        }
+    }
+
+    // The ranges that have ruled out a zone rule out most others, without a scan.
+    let mut missed: Vec<(&VirtualIndex, KeyRange)> = Vec::new();
+    let mut found = IndexZone::Mixed;
+    'zones: for (at, zone) in candidates.iter().enumerate() {
+        if missed.len() == SCANS_MAX {
+            break;
+        }
+        server.query(set_time_zone(zone).as_bytes()).await?;
+        for (index, range) in &missed {
+            if misses_rows(server, (schema, &table), index, range, 1).await? {
+                continue 'zones;
+            }
+        }
+        for index in &indexes {
+            let mut chunker = Chunker::new(&table, Key::new());
+            while let Some(range) = chunker.next(server, KEYS_MAX as u64).await? {
+                if misses_rows(server, (schema, &table), index, &range, 1).await? {
+                    missed.push((index, range));
+                    continue 'zones;
+                }
+            }
+        }
+        found = if at == 0 { IndexZone::Default } else { IndexZone::Other(zone.clone()) };
+        break;
+    }
+    server.query(set_time_zone(UTC).as_bytes()).await?;
+    Ok(found)
 }
 
 fn is_searchable(schema: &TableSchema, index: &VirtualIndex) -> bool {
@@ -85,6 +171,7 @@ async fn misses_rows<Q: Query>(
     (schema, table): (&TableSchema, &KeyedTable),
     index: &VirtualIndex,
     range: &KeyRange,
+    attempts: usize,
 ) -> Result<bool, Q::Error> {
     let key = table.key.selected();
     let parts = index.parts.iter().map(|it| format!("CAST({it} AS BINARY), CHARSET(CONCAT({it}))"));
@@ -110,7 +197,7 @@ async fn misses_rows<Q: Query>(
     let condition = Vec::from_iter(rows.iter().map(condition)).join(" OR ");
     // A proxy passes the hint on only in a simple query. A concurrent write lowers the later count.
     let mut counts = Vec::new();
-    for name in [index.name.as_str(), "PRIMARY"].repeat(ATTEMPTS) {
+    for name in [index.name.as_str(), "PRIMARY"].repeat(attempts) {
         let (table, name) = (schema.qualified(), quote_identifier(name));
         let count = format!("SELECT COUNT(*) FROM {table} FORCE INDEX ({name}) WHERE {condition}");
         let row = server.query(count.as_bytes()).await?.pop();

@@ -1,0 +1,157 @@
+//! Copies of rows whose constraints and index entries depend on the writing session.
+
+mod slow {
+    use crate::{
+        durability::restarted_history::wait_until_archived,
+        operations::{ends_with, json},
+    };
+    use anyhow::{Result, ensure};
+    use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql, timing::HANG, wait};
+
+    const ZONE: &str = "SET time_zone = '+09:00'";
+
+    /// The row in the table without a key shows if a transaction is applied twice.
+    fn fill(table: &str, constraint: &str) -> [String; 6] {
+        [
+            format!("CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, {constraint})"),
+            "INSERT INTO d.log VALUES (1)".to_owned(),
+            "BEGIN".to_owned(),
+            "INSERT INTO d.log VALUES (2)".to_owned(),
+            format!(
+                "INSERT INTO d.{table} (id, ts) VALUES (1, '2020-01-01 23:00'), (2, '2020-01-02 02:00')"
+            ),
+            "COMMIT".to_owned(),
+        ]
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn recovery_lifts_the_constraint_and_prints_how_to_enforce_it() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (folder, mut client) = (Folder::new()?, cluster.connect().await?);
+        let setup = [
+            ZONE,
+            "CREATE DATABASE d",
+            "CREATE TABLE d.log (n INT)",
+            // MySQL is then dumped, not cloned.
+            "CREATE TABLE d.other (n INT) ENGINE = MyISAM",
+            "INSERT INTO d.other VALUES (1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let unique = "day DATE AS (DATE(ts)) VIRTUAL, UNIQUE (day)";
+        sql::run(&mut client, &fill("dumped", unique)).await?;
+        sql::run(&mut client, &fill("mixed", unique)).await?;
+        let western = "INSERT INTO d.mixed (id, ts) VALUES (3, '2020-06-01 23:00')";
+        sql::run(&mut client, &["SET time_zone = '-09:00'", western, ZONE]).await?;
+        let archive = folder.path().join("archive");
+        let path = archive.display().to_string();
+        ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+        wait_until_archived(&archive).await?;
+        sql::run(&mut client, &fill("logged", unique)).await?;
+        sql::run(&mut client, &fill("checked", "CHECK (DAY(ts) = id)")).await?;
+        sql::run(&mut client, &fill("updated", &unique.replace("UNIQUE", "KEY"))).await?;
+        for table in ["dumped", "updated", "updated", "updated"] {
+            sql::run(
+                &mut client,
+                &[format!("UPDATE d.{table} SET id = id + 10, ts = ts + INTERVAL 9 DAY")],
+            )
+            .await?;
+        }
+        wait_until_archived(&archive).await?;
+
+        let mut recovered = UpCluster::start(&["--archive", &path], None).await?;
+        let mut restored = recovered.connect().await?;
+        let output = recovered.process().log_text();
+        let printed = output
+            .lines()
+            .filter_map(|it| Some(it.split_once("application's time zone and SQL mode: ")?.1));
+        sql::run(&mut restored, &Vec::from_iter([ZONE].into_iter().chain(printed))).await?;
+        for table in ["log", "dumped", "mixed", "logged", "checked", "updated"] {
+            for query in [
+                format!("SELECT * FROM d.{table} ORDER BY 1"),
+                format!("SHOW CREATE TABLE d.{table}"),
+            ] {
+                let rows = sql::rows(&mut restored, &query).await?;
+                ensure!(rows == sql::rows(&mut client, &query).await?, "{query}: {rows:?}");
+            }
+        }
+        let again = "INSERT INTO d.dumped (id, ts) VALUES (3, '2020-01-11 22:00')";
+        ensure!(sql::error_of(&mut restored, again).await? == 1062);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_seeded_replica_has_the_index_entries_and_the_data_check_compares_them() -> Result<()>
+    {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &[ZONE, "CREATE DATABASE d", "CREATE TABLE d.log (n INT)"]).await?;
+        sql::run(&mut client, &fill("t", "day DATE AS (DATE(ts)) VIRTUAL, KEY (day)")).await?;
+        wait::until("the binary log is purged", HANG, async || {
+            let mut primary = cluster.connect_shard("s1").await?;
+            sql::run(
+                &mut primary,
+                &["FLUSH BINARY LOGS", "PURGE BINARY LOGS BEFORE NOW() + INTERVAL 1 DAY"],
+            )
+            .await?;
+            ensure!(!sql::rows(&mut primary, "SHOW BINARY LOGS").await?[0][0].ends_with("000001"));
+            Ok(())
+        })
+        .await?;
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        sql::run(&mut replica, &[ZONE]).await?;
+        ensure!(
+            sql::value(&mut replica, "SELECT id FROM d.t WHERE day = '2020-01-02'").await? == "2"
+        );
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+
+        if !is_mysql() {
+            sql::run(
+                &mut client,
+                &[
+                    "UPDATE d.t SET ts = ts + INTERVAL 5 DAY WHERE id = 2",
+                    "CREATE TABLE d.u LIKE d.t",
+                ],
+            )
+            .await?;
+            let warnings = sql::rows(&mut client, "SHOW WARNINGS").await?.concat().concat();
+            ensure!(warnings.contains("Replicas compute column 'day'"), "{warnings}");
+            let report = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+            ensure!(report.contains("entries from another time zone"), "{report}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_keeps_rows_whose_check_needs_a_session_setting() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "SET sql_mode = 'NO_UNSIGNED_SUBTRACTION' /*M! , check_constraint_checks = 0 */",
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, a INT UNSIGNED, CONSTRAINT overdraft CHECK (a - 9 > -8), \
+             CHECK (id > 0)) SHARD BY HASH (id)",
+            "INSERT INTO d.t VALUES (1, 2), (2, 3), (3, 4), (4, 5)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore =
+            ["restore", "start", "--yes", "--overwrite", backup["id"].as_str().unwrap_or_default()];
+        for before in ["DELETE FROM d.t", "DROP DATABASE d"] {
+            sql::run(&mut client, &[before]).await?;
+            let notes = json(&cluster, &restore).await?["notes"].to_string();
+            ensure!(notes.contains("not enforced (overdraft)") == is_mysql(), "{notes}");
+            sql::run(&mut client, &["ALTER TABLE d.t /*!80000 ALTER CHECK overdraft ENFORCED */"])
+                .await?;
+            for row in ["(-1, 20)", "(9, 0)"] {
+                sql::error_of(
+                    &mut cluster.connect().await?,
+                    &format!("INSERT INTO d.t VALUES {row}"),
+                )
+                .await?;
+            }
+            ensure!(sql::value(&mut client, "SELECT SUM(a) FROM d.t").await? == "14");
+        }
+        Ok(())
+    }
+}
