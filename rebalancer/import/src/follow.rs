@@ -374,7 +374,12 @@ impl Link {
         let is_ours = tracker.job.settings.databases.iter().any(|it| **it == *query.database);
         self.target.use_database(if is_ours { &query.database } else { &tables[0].0 }).await?;
         let sql_mode = logged::sql_mode(query);
-        let sql = self.dialect.adapt(sql, &sql_mode);
+        let mark = if self.target.side == shardline_model::import::Side::Source {
+            direct_writes::OWN_COMMENT
+        } else {
+            ""
+        };
+        let sql = format!("{mark}{}", self.dialect.adapt(sql, &sql_mode));
         let usual = std::mem::replace(&mut self.target.connection.timeout, SCHEMA_CHANGE_MAX);
         let done = self.target.run_in_mode(sql.as_bytes(), &sql_mode).await;
         self.target.connection.timeout = usual;

@@ -179,4 +179,38 @@ mod slow {
         );
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_table_that_was_renamed_on_the_old_server_is_not_replaced() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source.run(&BALANCES).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
+        let own = [
+            "RENAME TABLE shop.t TO shop.u",
+            "ALTER TABLE shop.u RENAME shop.t",
+            "DELETE FROM shop.t",
+        ];
+        sql::run(&mut client, &own).await?;
+        ensure!(!import.ends_with(0, "verify 1").await?.contains("cluster lacks"));
+
+        source.run(&["CREATE DATABASE other"]).await?;
+        for (name, rename) in
+            [("a", "RENAME TABLE other.t TO"), ("b", "ALTER TABLE other.t RENAME")]
+        {
+            let direct = [
+                "CREATE TABLE other.t (id INT PRIMARY KEY)",
+                "INSERT INTO other.t VALUES (7)",
+                &format!("{rename} shop.{name}"),
+            ];
+            sql::run(&mut old, &direct).await?;
+            sql::run(&mut client, &[format!("CREATE TABLE shop.{name} (id INT PRIMARY KEY)")])
+                .await?;
+            wait_for_status(&import, "no longer follows").await?;
+            ensure!(sql::value(&mut old, &format!("SELECT id FROM shop.{name}")).await? == "7");
+            wait::until("the repair", HANG, || import.ends_with(0, "verify 1 --repair")).await?;
+        }
+        Ok(())
+    }
 }

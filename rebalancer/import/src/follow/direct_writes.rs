@@ -14,11 +14,18 @@ use crate::{
     tables::copy_order,
     tracker::Tracker,
 };
-use shardline_binlog::{DecodeError, Decoder, EventBody, control::Checksum};
+use shardline_binlog::{
+    DecodeError, Decoder, EventBody,
+    control::{Checksum, Query},
+};
 use shardline_model::import::Side;
 use shardline_mysql::{connection::Error, stream::BinlogStream};
+use shardline_replicate::logged::LoggedStatement;
+use shardline_syntax::ddl::Subject;
 use std::collections::BTreeSet;
 
+/// Begins a schema change that the import replays on the old server.
+pub(super) const OWN_COMMENT: &str = "/* shardline_import */ ";
 const OWN_SAVEPOINT: &str = "shardline_import";
 /// The bits of NO_AUTO_VALUE_ON_ZERO and ALLOW_INVALID_DATES.
 const OWN_MODES: u64 = 1 << 19 | 1 << 25;
@@ -76,6 +83,16 @@ impl Scan {
             {
                 self.tables.insert(None);
             }
+            EventBody::Query(query)
+                if moves_rows(&query) && !query.sql.starts_with(OWN_COMMENT.as_bytes()) =>
+            {
+                if let Effect::Replay(names) | Effect::Copy(names) =
+                    statement::effect(&query, databases, false)
+                {
+                    self.tables.extend(names.into_iter().map(Some));
+                    self.commit(at, job);
+                }
+            }
             EventBody::Rows(rows) => {
                 let name = Name(rows.table().database.to_string(), rows.table().table.to_string());
                 if databases.contains(&name.0) && !job.checkpoint.partial.contains(&name) {
@@ -100,6 +117,14 @@ impl Scan {
             }
         }
     }
+}
+
+/// Whether a statement brings rows under another table's name, which logs no row events.
+fn moves_rows(query: &Query) -> bool {
+    LoggedStatement::read(query).is_some_and(|it| {
+        matches!(it.subject, Subject::Rename(_) | Subject::Alter { .. })
+            && it.subject.tables().len() > 1
+    })
 }
 
 impl Server {
