@@ -68,6 +68,11 @@ impl RowSettings {
         Self { zone, assignment: None }
     }
 
+    /// Whether they make differences of unsigned integers signed. A server applies that when it opens a table.
+    pub fn is_signed(&self) -> bool {
+        self.assignment.as_ref().is_some_and(|it| it.ends_with(SIGNED_SUBTRACTION))
+    }
+
     /// The statement that replaces any other such settings.
     pub fn statement(&self) -> String {
         let more = self.assignment.as_ref().map(|it| format!(", {it}")).unwrap_or_default();

@@ -154,4 +154,69 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stored_difference_of_unsigned_integers_is_restored_and_recovered() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (folder, mut client) = (Folder::new()?, cluster.connect().await?);
+        let setup = [
+            "SET sql_mode = 'NO_UNSIGNED_SUBTRACTION'",
+            "CREATE DATABASE d",
+            "CREATE TABLE d.p (id INT PRIMARY KEY)",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, a INT UNSIGNED, b BIGINT AS (a - 5) STORED, p INT, \
+             FOREIGN KEY (p) REFERENCES d.p (id))",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let insert =
+            [setup[0], "FLUSH LOCAL TABLES d.t", "INSERT INTO d.t (id, a) VALUES (1, 1), (2, 6)"];
+        wait::until("this session opens the table", HANG, async || {
+            sql::run(&mut cluster.connect_shard("s1").await?, &insert).await
+        })
+        .await?;
+        let archive = folder.path().join("archive");
+        let path = archive.display().to_string();
+        ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+        wait_until_archived(&archive).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        sql::run(&mut client, &["DELETE FROM d.t WHERE id = 2"]).await?;
+        json(
+            &cluster,
+            &[
+                "restore",
+                "start",
+                "--yes",
+                "--overwrite",
+                backup["id"].as_str().unwrap_or_default(),
+            ],
+        )
+        .await?;
+        wait_until_archived(&archive).await?;
+        let recovered = UpCluster::start(&["--archive", &path], None).await?;
+        for cluster in [&cluster, &recovered] {
+            ensure!(
+                sql::value(&mut cluster.connect().await?, "SELECT SUM(b) FROM d.t").await? == "-3"
+            );
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_table_that_the_default_mode_cannot_open_is_refused() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "SET sql_mode = 'ALLOW_INVALID_DATES'",
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, d DATE, CHECK (d <> DATE'2020-02-29'))",
+        ];
+        sql::run(&mut client, &setup).await?;
+        for ddl in [
+            "ALTER TABLE d.t ADD CHECK (d <> DATE'2020-02-30')",
+            "CREATE TABLE d.u (d DATE, CHECK (d <> DATE'2020-02-30'))",
+        ] {
+            sql::error_of(&mut client, ddl).await?;
+        }
+        sql::run(&mut cluster.connect_shard("s1").await?, &["FLUSH LOCAL TABLES"]).await?;
+        json(&cluster, &["backup", "create"]).await.map(drop)
+    }
 }

@@ -1,16 +1,16 @@
 //! The sessions that insert a restore's rows. All files share them, so one file can keep several
 //! shards busy.
 
-use super::{
-    checks,
-    progress::Progress,
-    session::{Login, Session},
-};
+use super::{checks, progress::Progress, session::Session, target::Target};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_replicate::apply::{Applier, Sink};
 use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::Semaphore;
+
+/// A server computes generated columns in the SQL mode of the session that opened the table. An INSERT that
+/// needs its own mode has the table reopened up to this often.
+const REOPENS_MAX: u32 = 10;
 
 /// A multi-row INSERT.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(super) struct Insert {
 /// A bounded set of sessions on a proxy.
 #[derive(Clone)]
 pub(super) struct InsertPool {
-    login: Login,
+    target: Target,
     /// Each session, with the last `SET` that it ran.
     idle: Arc<Mutex<Vec<(Session, String)>>>,
     size: usize,
@@ -35,8 +35,8 @@ pub(super) struct InsertPool {
 }
 
 impl InsertPool {
-    pub(super) fn new(login: Login, size: usize, progress: Arc<Progress>) -> Self {
-        Self { login, idle: Arc::default(), size, permits: Semaphore::new(size).into(), progress }
+    pub(super) fn new(target: Target, size: usize, progress: Arc<Progress>) -> Self {
+        Self { target, idle: Arc::default(), size, permits: Semaphore::new(size).into(), progress }
     }
 
     /// Starts an applier that may use all sessions.
@@ -45,7 +45,7 @@ impl InsertPool {
     }
 
     async fn open(&self) -> Result<Session, OperationError> {
-        let mut session = Session::open(&self.login).await?;
+        let mut session = Session::open(&self.target.login).await?;
         // Stored rows may have bypassed their CHECK constraints.
         if session.is_mariadb().await? {
             session.run("SET check_constraint_checks = 0").await?;
@@ -81,7 +81,17 @@ impl Sink for InsertPool {
         if settings != insert.settings {
             session.run(&insert.settings).await?;
         }
-        checks::insert(&mut session, &insert.table, &insert.sql).await?;
+        let mut reopened = 0..REOPENS_MAX;
+        while let Err(error) = checks::insert(&mut session, &insert.table, &insert.sql).await {
+            let is_stale = insert.settings.contains("NO_UNSIGNED_SUBTRACTION")
+                && error.message.contains("ERROR 1690 ");
+            reopened.next().filter(|_| is_stale).ok_or(error)?;
+            for mut server in
+                self.target.servers(&self.target.catalog().await?).await?.into_values()
+            {
+                server.run(&format!("FLUSH LOCAL TABLES {}", insert.table)).await?;
+            }
+        }
         self.progress.count(insert.rows, insert.sql.len() as u64);
         self.idle.lock().push((session, insert.settings));
         Ok(())

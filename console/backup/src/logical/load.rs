@@ -99,8 +99,7 @@ impl Loader {
         workers: usize,
     ) -> Result<(), OperationError> {
         let threads = WorkerPool::start("restore", workers)?;
-        let pool =
-            InsertPool::new(self.target.login.clone(), workers.max(1), self.progress.clone());
+        let pool = InsertPool::new(self.target.clone(), workers.max(1), self.progress.clone());
         let loaded = threads
             .all(Vec::from_iter((0..workers.max(1)).map(|_| self.clone().run(pool.clone()))))
             .await;

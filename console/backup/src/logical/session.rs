@@ -72,6 +72,13 @@ pub async fn wait_for_snapshot(login: &Login, patience: Duration) -> Result<(), 
     }
 }
 
+/// Adds `NO_UNSIGNED_SUBTRACTION` to a session's SQL mode, and removes it.
+pub(crate) const SIGNED_MODE: [&str; 2] = [
+    "SET sql_mode = CONCAT(@@sql_mode, ',NO_UNSIGNED_SUBTRACTION')",
+    "SET sql_mode = REPLACE(@@sql_mode, 'NO_UNSIGNED_SUBTRACTION', '')",
+];
+const ER_GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED: u16 = 1901;
+
 fn failed(sql: impl AsRef<[u8]>, reason: &str) -> OperationError {
     let sql = sql.as_ref();
     let start = String::from_utf8_lossy(&sql[..sql.len().min(200)]);
@@ -151,9 +158,20 @@ impl Session {
         ran.unwrap_or_else(|_| Err(silent()))
     }
 
-    /// Runs a statement.
+    /// Runs a statement. MariaDB accepts DDL on some tables only in the [`SIGNED_MODE`].
     pub async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
-        self.run_with_timeout(sql.as_bytes()).await.map_err(|error| failed(sql, &chain(&error)))
+        let ran = async {
+            match self.run_with_timeout(sql.as_bytes()).await {
+                Err(Error::Server(it))
+                    if it.code == ER_GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED => {}
+                ran => return ran,
+            }
+            let [before, after] = SIGNED_MODE;
+            self.run_with_timeout(before.as_bytes()).await?;
+            let ran = self.run_with_timeout(sql.as_bytes()).await;
+            ran.and(self.run_with_timeout(after.as_bytes()).await)
+        };
+        Box::pin(ran).await.map_err(|error| failed(sql, &chain(&error)))
     }
 
     /// Returns the SHOW CREATE TABLE output for a quoted name.

@@ -260,6 +260,11 @@ impl<S: Sink> RowWriter<'_, S> {
                 self.require_system_zone().await?;
             }
             self.sink.execute(settings.statement().as_bytes()).await?;
+            if settings.is_signed() {
+                self.sink
+                    .execute(format!("FLUSH LOCAL TABLES {}", self.schema.qualified()).as_bytes())
+                    .await?;
+            }
             self.insert(&rows).await?;
         }
         self.sink.execute(RowSettings::default().statement().as_bytes()).await

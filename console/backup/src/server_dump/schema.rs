@@ -108,7 +108,12 @@ impl Schema {
                 let shown = ShownTable::parse(&create);
                 create = shown.without(|it| shown.line(it) == key.line);
             }
+            let mode = (family == Family::Mariadb
+                && ShownTable::parse(&create).subtracts_unsigned())
+            .then_some(crate::logical::session::SIGNED_MODE);
+            statements.extend(mode.map(|[before, _]| before.to_owned()));
             statements.extend([format!("USE {}", quote_identifier(&table.database)), create]);
+            statements.extend(mode.map(|[_, after]| after.to_owned()));
         }
         statements.extend(deferred.iter().flat_map(|key| key.statements()));
         statements

@@ -498,7 +498,10 @@ impl SchemaChangeDriver {
         if end == SchemaEnd::Done {
             match compare::corrections(&self.shared, change).await {
                 Ok(corrections) => also = corrections,
-                Err(_) => return DriverAction::Pause,
+                Err(error) => {
+                    tracing::warn!(schema_change = %self.id, %error, "cannot read the new definition; retrying");
+                    return DriverAction::Pause;
+                }
             }
         }
         let error = self.error.as_ref().map(|error| error.message_text());

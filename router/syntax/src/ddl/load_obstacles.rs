@@ -68,6 +68,13 @@ impl<'a> ShownTable<'a> {
         (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
     }
 
+    /// Whether a generated column may subtract unsigned integers. MariaDB stores or indexes such a value only
+    /// in a table that is created with `NO_UNSIGNED_SUBTRACTION`.
+    pub fn subtracts_unsigned(&self) -> bool {
+        let mut expressions = self.columns().filter_map(|it| Some(&self.text[it.expression()?]));
+        self.text.contains(" unsigned") && expressions.any(|it| it.contains(" - "))
+    }
+
     /// The name of each CHECK constraint, and whether it is enforced.
     pub fn checks(&self) -> impl Iterator<Item = (&str, bool)> {
         self.elements.iter().filter_map(|it| {

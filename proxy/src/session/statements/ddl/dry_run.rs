@@ -25,6 +25,7 @@ use shardline_model::{
 };
 use shardline_router::{lexer::SqlMode, plan::TableName, reserved::OWN_SCHEMA};
 use shardline_syntax::ddl::ShownTable;
+use shardline_txn_driver::control::ControlError;
 
 /// The result of an ALTER TABLE dry run.
 pub(super) struct AlterDryRun {
@@ -397,7 +398,9 @@ pub(super) async fn make_copy(
         retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None);
     let create = create.ok_or_else(|| not_found("CREATE TABLE"))?;
     let own = exec.state.clone();
-    let no_mode = SqlLiteral::text(b"", None);
+    let mode =
+        if ShownTable::parse(&text).subtracts_unsigned() { "NO_UNSIGNED_SUBTRACTION" } else { "" };
+    let no_mode = SqlLiteral::text(mode.as_bytes(), None);
     let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
     let unmoded = exec.state.set_variable("sql_mode", no_mode);
     unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
@@ -427,11 +430,36 @@ async fn read_copy(
     }
     let keys = exec.query_shard(shard, &foreign_keys::own_sql(copy)).await?;
     let text = definition_text(exec, shard, copy).await?;
+    check_reopens(exec, shard, copy, &text).await?;
     let mut keys = crate::cluster::schema::texts(keys);
     for name in keys.iter_mut().flatten().flatten().filter(|name| *name == NO_SCHEMA) {
         OWN_SCHEMA.clone_into(name);
     }
     Ok((definition, foreign_keys::keys(keys), text))
+}
+
+/// A server parses a table's date literals whenever it opens the table, in that session's SQL mode. If the
+/// default mode rejects one, neither the schema change nor a backup could read the table.
+async fn check_reopens(
+    exec: &mut Executor,
+    shard: ShardId,
+    copy: &TableName,
+    text: &str,
+) -> Result<(), Failure> {
+    if !["DATE'", "TIMESTAMP'"].iter().any(|it| text.contains(it)) {
+        return Ok(());
+    }
+    let name = crate::cluster::schema::full_name(copy);
+    for sql in &[format!("FLUSH LOCAL TABLES {name}"), format!("SHOW CREATE TABLE {name}")] {
+        exec.shared.distributed.control.query(shard, sql).await.map_err(|error| match error {
+            ControlError::Refused(error) => SqlError::not_supported(
+                format!("a session with the default SQL mode could not open this table ({error})"),
+                "write the date as a plain string",
+            ),
+            error => SqlError::shard_unreachable(&exec.shard_name(shard), &error.to_string()),
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns the SHOW CREATE TABLE output without the table name and the AUTO_INCREMENT counter.
