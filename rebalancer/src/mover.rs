@@ -29,6 +29,8 @@ use tokio::{sync::watch, task::JoinHandle};
 
 /// How long verification waits for the change stream to drain.
 const DRAIN_MAX: Duration = Duration::from_secs(60);
+/// How long it lets a commit reach all copies of a broadcast table, before it reads a differing row again.
+const BROADCAST_COMMIT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs the steps of one move between two servers.
 #[derive(Debug)]
@@ -361,8 +363,8 @@ impl Mover {
     /// # Errors
     /// A server cannot be queried, or the flow is not making progress.
     pub async fn verify(&self) -> Result<VerificationReport, MoveError> {
-        if self.resting.is_some() {
-            return Ok(VerificationReport::default());
+        if let Some(direction) = self.resting {
+            return Box::pin(self.verify_broadcast_copies(direction)).await;
         }
         let flow = self.flow("be verified")?;
         if !*flow.copied.borrow() {
@@ -375,10 +377,13 @@ impl Mover {
         drained().await?;
         let tables = self.tables.get().cloned().ok_or(MoveError::Stopped)?;
         let repairs = self.needs_repair();
-        let mut report = verify::verify(flow, &tables, repairs, &drained).await?;
+        let mut report =
+            verify::verify(&self.spec, &flow.names, &self.pace, &tables, repairs, &drained).await?;
         if repairs && !report.differences.is_empty() {
             // A lost row in a later chunk may have held the unique value of an earlier row.
-            report = verify::verify(flow, &tables, repairs, &drained).await?;
+            report =
+                verify::verify(&self.spec, &flow.names, &self.pace, &tables, repairs, &drained)
+                    .await?;
         }
         if repairs && report.differences.is_empty() {
             let mut session = self.session(sender(flow.names.direction)).await?;
@@ -386,6 +391,21 @@ impl Mover {
             flow.needs_repair.store(false, Ordering::SeqCst);
         }
         Ok(report)
+    }
+
+    /// The receiver needs no flow, but its copy may be damaged, and the others are about to be purged.
+    async fn verify_broadcast_copies(
+        &self,
+        direction: Direction,
+    ) -> Result<VerificationReport, MoveError> {
+        let from = sender(direction);
+        let tables = flow::read_tables(&mut self.session(from).await?, from, &self.spec).await?;
+        let committed = || async {
+            tokio::time::sleep(BROADCAST_COMMIT_PAUSE).await;
+            Ok(())
+        };
+        verify::verify(&self.spec, &self.names(direction), &self.pace, &tables, false, committed)
+            .await
     }
 
     /// Clears a cutover record that never reached the catalog and never will, so that the flow in

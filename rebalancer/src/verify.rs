@@ -4,10 +4,13 @@
 pub use shardline_replicate::verify::DifferenceKind;
 
 use crate::{
+    JobThrottle,
     error::MoveError,
-    flow::{self, Flow, endpoint},
+    flow::{self, endpoint},
     repair::RowRepair,
     session::{READING, Session},
+    spec::MoveSpec,
+    state::FlowStateSql,
     table::Table,
 };
 use shardline_codec::definition::TableSchema;
@@ -83,7 +86,9 @@ impl<D: Fn() -> F, F: Future<Output = Result<(), MoveError>>> Replication for Se
 /// Compares all moving rows. `drained` waits until the receiver has caught up with the sender. With
 /// `repairs`, a row is reported only if copying it again does not help.
 pub(crate) async fn verify<F>(
-    flow: &Flow,
+    spec: &MoveSpec,
+    names: &FlowStateSql,
+    pace: &JobThrottle,
     tables: &[Arc<Table>],
     repairs: bool,
     drained: impl Fn() -> F,
@@ -91,13 +96,13 @@ pub(crate) async fn verify<F>(
 where
     F: Future<Output = Result<(), MoveError>>,
 {
-    let (spec, from) = (&flow.spec, flow::sender(flow.names.direction));
+    let from = flow::sender(names.direction);
     let sender = Session::open(from, endpoint(spec, from), READING).await?;
     let to = from.other();
     let receiver = Session::open(to, endpoint(spec, to), READING).await?;
     let mut verified = VerificationReport::default();
     let mut repair = match repairs {
-        true => Some(RowRepair::open(to, endpoint(spec, to), flow.names.clone()).await?),
+        true => Some(RowRepair::open(to, endpoint(spec, to), names.clone()).await?),
         false => None,
     };
     let mut servers = Servers { sender, receiver, drained };
@@ -110,18 +115,22 @@ where
             });
         }
         let mut verifier = Verifier::new(table.rows.clone(), row_hash(&schema));
-        while let Some(mut compared) = verifier.next(&mut servers, &flow.pace).await? {
+        while let Some(mut compared) = verifier.next(&mut servers, pace).await? {
             verified.pieces += 1;
             verified.rows += compared.rows;
             verified.rechecked += u64::from(compared.was_rechecked);
             for _ in 0..REPAIRS_MAX {
-                let Some(repair) = repair.as_mut().filter(|_| !compared.differences.is_empty())
-                else {
+                // A write to a broadcast table may have reached only one of its copies so far.
+                if compared.differences.is_empty()
+                    || (!repairs && spec.needs_transfer(names.direction))
+                {
                     break;
-                };
+                }
                 let mut keys = compared.undecided;
                 for (key, _) in compared.differences {
-                    repair.copy(&mut servers.sender, table, &key).await?;
+                    if let Some(repair) = &mut repair {
+                        repair.copy(&mut servers.sender, table, &key).await?;
+                    }
                     keys.push(key);
                 }
                 compared = verifier.recheck(&mut servers, keys).await?;

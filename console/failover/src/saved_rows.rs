@@ -86,6 +86,8 @@ fn owned_rows(catalog: &Catalog, table: &Table, owner: &Shard) -> Option<RowSele
             format!("{} = {}", owner_sql(placement, &table.key_types().ok()?, &key), owner.id.0)
         }
         TableKind::Single { shard } if shard == owner.id => "TRUE".to_owned(),
+        // The job may purge the other copies before a repair can use them.
+        TableKind::Broadcast if catalog.reshard_of(table.id).is_some() => "TRUE".to_owned(),
         TableKind::Single { .. } | TableKind::Broadcast => return None,
     };
     Some(RowSelection { database: table.database.clone(), table: table.name.clone(), condition })

@@ -138,6 +138,7 @@ impl TransferRun {
         }
         for pair in &mut self.pairs {
             pair.mover.stop().await;
+            pair.reset_verified();
         }
         self.last_error = Some(
             "a shard has lost data; waiting until the copies of its rows are saved and its schema is repaired".to_owned(),

@@ -136,3 +136,41 @@ async fn the_cluster_binlog_does_not_reuse_positions() -> Result<()> {
     run(&api, 0, "cdc disable --yes").await?;
     run(&api, 0, "cdc enable").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_copies_are_not_purged_for_one_that_lacks_rows() -> Result<()> {
+    let mut cluster = start().await?;
+    let api = cluster.serve_api(0).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.b (id INT PRIMARY KEY) BROADCAST",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1",
+        "INSERT INTO d.b VALUES (7)",
+        "INSERT INTO d.t VALUES (7)",
+        "ALTER TABLE d.t BROADCAST ASYNC",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
+    wait::until("the cutover", HANG, async || {
+        let shown = sql::rows(&mut cluster.connect(0).await?, "SHOW CREATE TABLE d.t").await?;
+        ensure!(shown[0][1].contains("BROADCAST"));
+        Ok(())
+    })
+    .await?;
+    let loss = ["SET sql_log_bin = 0", "DELETE FROM d.b", "DELETE FROM d.t"];
+    sql::run(&mut cluster.shards[0].connect().await?, &loss).await?;
+
+    let reshard = format!("{:?}", sql::run(&mut client, &["ALTER TABLE d.b SINGLE ON s1"]).await);
+    let rollback = format!("{:?}", run(&api, 1, &format!("rebalance rollback {job} --yes")).await?);
+    ensure!(
+        reshard.contains("is missing") && rollback.contains("is missing"),
+        "{reshard}\n{rollback}"
+    );
+    ensure!(
+        sql::value(&mut cluster.shards[1].connect().await?, "SELECT b.id + t.id FROM d.b, d.t")
+            .await?
+            == "14"
+    );
+    Ok(())
+}
