@@ -252,6 +252,8 @@ impl Mover {
     /// Records a new flow that starts where a cutover ended the opposite one.
     async fn begin_back(&self, direction: Direction, other: &FlowRecord) -> Result<(), MoveError> {
         let mut session = self.session(sender(direction).other()).await?;
+        // The receiver may be back on a disk from before its first move.
+        state::create_tables(&mut session).await?;
         let names = self.names(direction);
         let since = other.switched.unwrap_or(0);
         let statements = names.begin(since, other.lanes, &other.back_server, &other.back);

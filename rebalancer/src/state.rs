@@ -65,6 +65,13 @@ pub(crate) async fn create_tables(session: &mut Session) -> Result<(), MoveError
     session.run("creating the move state tables", sql.as_bytes()).await.map(drop)
 }
 
+/// Finds the table that [`INVALIDATE_POSITIONS`] changes.
+pub const HAS_FLOWS: &str = "SELECT 1 FROM information_schema.tables \
+     WHERE table_schema = '_shardline' AND table_name = 'move_flow'";
+/// Makes every flow resume by GTID. A recovered server may have its original's name, but has another binlog.
+pub const INVALIDATE_POSITIONS: &str =
+    "UPDATE _shardline.move_flow SET sender = '(before the recovery)', back_server = sender";
+
 /// Selects the latest schema version installed on a server.
 pub(crate) const VERSIONS: &str = "SELECT MAX(version) FROM _shardline.move_schema_version";
 

@@ -39,9 +39,9 @@ mod consistent_cut;
 pub mod fetch;
 mod files;
 mod large_statements;
+pub mod lifted_constraints;
 mod server_programs;
 mod shard_load;
 mod unresolved;
-mod zone_constraints;
 
 pub mod restore;

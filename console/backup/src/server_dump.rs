@@ -112,6 +112,8 @@ pub struct RowSelection {
     pub table: String,
     /// An SQL condition.
     pub condition: String,
+    /// The table in `_shardline` that the script creates for the rows. Without one, they go into their own.
+    pub staging_table: Option<String>,
 }
 
 /// Writes a script that inserts the selected rows where they are missing. Blocks the thread.
@@ -131,14 +133,17 @@ pub fn write_rows(
         let sink = &mut sink::Script(out);
         sink.execute(shardline_codec::SESSION.as_bytes()).await?;
         sink.execute(load_settings(control.connection.family()).as_bytes()).await?;
-        for RowSelection { database, table, condition } in selections {
+        for RowSelection { database, table, condition, staging_table } in selections {
             // A server that came back blank has no rows to give.
             let Some(schema) = control.table_if_exists(database, table).await? else { continue };
             let table = Table {
                 schema,
                 is_versioned: false,
                 needs_lock: false,
-                rows: Rows::Matching(condition.clone()),
+                rows: Rows::Matching {
+                    condition: condition.clone(),
+                    staging_table: staging_table.clone(),
+                },
             };
             rows::dump_table(&table, &mut snapshot, &mut control, sink).await?;
         }

@@ -52,7 +52,7 @@ mod readable;
 mod rebuild;
 mod restart_check;
 mod salvage;
-mod saved_rows;
+pub mod saved_rows;
 pub mod standalone;
 pub mod switchover;
 mod waiting_commits;

@@ -7,12 +7,22 @@ use shardline_backup::server_dump::{RowSelection, write_rows};
 use shardline_local::saved::KEEP_DAYS;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, Table, TableKind},
+    id::TableId,
     predicate::owner_sql,
     retention_clock::RetentionClock,
     sql::quote_identifier,
     supervision::NoteKind,
 };
 use std::sync::atomic::Ordering;
+
+/// The table in `_shardline` into which a script loads saved rows. Their owner may have changed by then, so
+/// the data repair takes them from there.
+pub fn staging_table(table: TableId) -> String {
+    format!("{STAGING_PREFIX}{}", table.0)
+}
+
+/// The name of a [`staging_table`], without its number.
+pub const STAGING_PREFIX: &str = "saved_rows_";
 
 impl Supervisor {
     /// Saves the copies of a shard's rows that open moves keep on other shards.
@@ -21,7 +31,10 @@ impl Supervisor {
     /// Another shard does not respond, or the file cannot be written.
     pub async fn save_moved_rows(&self, shard: &Shard) -> Result<(), OperationError> {
         let catalog = self.catalog();
-        let moving = catalog.tables().filter(|table| catalog.is_moving(table));
+        // The repair derives index entries from the rows.
+        let moving = catalog
+            .tables()
+            .filter(|it| catalog.is_moving(it) && !catalog.global_indexes.contains_key(&it.id));
         let selections: Vec<_> =
             moving.filter_map(|table| owned_rows(&catalog, table, shard)).collect();
         let others = catalog
@@ -44,6 +57,20 @@ impl Supervisor {
     ) -> Result<(), OperationError> {
         let what = format!("rows of {}.{} before their repair", rows.database, rows.table);
         self.save_rows(shard, vec![shard.primary.clone()], vec![rows], "repaired-rows.sql", &what)
+            .await
+    }
+
+    /// Saves rows of a shard that belong to another, which may lack them.
+    ///
+    /// # Errors
+    /// The shard does not respond, or the file cannot be written.
+    pub async fn save_misplaced_rows(
+        &self,
+        shard: &Shard,
+        rows: RowSelection,
+    ) -> Result<(), OperationError> {
+        let what = format!("rows of {}.{} that belong to another shard", rows.database, rows.table);
+        self.save_rows(shard, vec![shard.primary.clone()], vec![rows], "misplaced-rows.sql", &what)
             .await
     }
 
@@ -90,5 +117,10 @@ fn owned_rows(catalog: &Catalog, table: &Table, owner: &Shard) -> Option<RowSele
         TableKind::Broadcast if catalog.reshard_of(table.id).is_some() => "TRUE".to_owned(),
         TableKind::Single { .. } | TableKind::Broadcast => return None,
     };
-    Some(RowSelection { database: table.database.clone(), table: table.name.clone(), condition })
+    Some(RowSelection {
+        database: table.database.clone(),
+        table: table.name.clone(),
+        condition,
+        staging_table: Some(staging_table(table.id)),
+    })
 }

@@ -155,7 +155,7 @@ async fn last_current_unix_s(
     Ok(if stamp == 0 { u64::MAX } else { stamp })
 }
 
-/// A move or a reshard may have brought rows of any age to the shard, and deleted them elsewhere.
+/// A move or a reshard may have moved rows of any age to the shard, and deleted them elsewhere.
 fn moves_since(catalog: &Catalog, unix_s: u64) -> Option<String> {
     let moves = catalog
         .jobs

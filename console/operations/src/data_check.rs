@@ -10,7 +10,9 @@ mod sql;
 
 mod confirm;
 mod definitions;
+mod loaded_rows;
 mod replay;
+mod replica_indexes;
 mod replicas;
 mod row_copy;
 mod scan;
@@ -143,6 +145,7 @@ impl ControlPlane {
             // The operator's choice does not outlast a later loss on that shard.
             chosen: request.from.filter(|id| marks.get(id).is_none_or(|at| *at < asked_at)),
             outdated: marks.keys().copied().collect(),
+            loaded: BTreeSet::new(),
         };
 
         let mut check = Check {
@@ -153,12 +156,18 @@ impl ControlPlane {
             marks: marks.clone(),
             is_replaying,
             saved: Default::default(),
+            misplaced: Default::default(),
+            loaded: ObjectReport::default(),
             replay: ObjectReport::default(),
             definitions: ObjectReport::default(),
             objects: BTreeMap::new(),
         };
         let mut retries = RETRIES.build();
         for attempt in 1.. {
+            // An automatic repair could meet a script that is still running.
+            if request.repair && (attempt == 1 || check.loaded.error.is_some()) {
+                check.find_loaded_rows().await;
+            }
             let is_readmitted = check.readmit().await;
             if is_readmitted {
                 check.check_definitions().await;
@@ -199,6 +208,10 @@ struct Check<'a> {
     /// Set while an interruption would leave a schema change in doubt.
     is_replaying: &'a AtomicBool,
     saved: replay::SavedTables,
+    /// No client changes misplaced rows, so a retry need not save them again.
+    misplaced: scan::SavedSelections,
+    /// Whether the search for loaded rows is complete.
+    loaded: ObjectReport,
     replay: ObjectReport,
     definitions: ObjectReport,
     objects: BTreeMap<Subject, ObjectReport>,
@@ -226,8 +239,21 @@ impl Check<'_> {
             if is_wanted(&subject) && earlier.is_none_or(|it| it.error.is_some()) {
                 let repaired = earlier.map_or(0, |it| it.repaired);
                 let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
-                scan::check(self.control, self.supervisor, &subject, &self.authority, &mut report)
-                    .await;
+                let unsaved = Default::default();
+                let saved = if matches!(subject, Subject::Ownership(_)) {
+                    &self.misplaced
+                } else {
+                    &unsaved
+                };
+                scan::check(
+                    self.control,
+                    self.supervisor,
+                    &subject,
+                    &self.authority,
+                    saved,
+                    &mut report,
+                )
+                .await;
                 if let (Subject::GlobalIndex(id), None) = (&subject, &report.error) {
                     let update = |state: &mut IndexState| {
                         // Only a write can remove a duplicate.
@@ -237,6 +263,10 @@ impl Check<'_> {
                     };
                     self.control.update_indexes(self.epoch, update).await?;
                 }
+                // Restored rows outdate the results of the checks that follow.
+                if matches!(subject, Subject::SavedRows(..)) && report.repaired > repaired {
+                    self.objects.retain(|it, _| matches!(it, Subject::SavedRows(..)));
+                }
                 self.objects.insert(subject, report);
             }
         }
@@ -244,7 +274,7 @@ impl Check<'_> {
     }
 
     fn reports(&self) -> impl Iterator<Item = &ObjectReport> {
-        let schema = [&self.replay, &self.definitions].into_iter();
+        let schema = [&self.replay, &self.definitions, &self.loaded].into_iter();
         schema.filter(|it| it.repaired > 0 || it.problem().is_some()).chain(self.objects.values())
     }
 }

@@ -206,6 +206,7 @@ impl Operations {
             stop.or(self.rebalancing.follow_jobs()),
             stop.or(self.localize_unique_keys()),
             stop.or(self.run_data_checks()),
+            stop.or(self.watch_replica_indexes()),
             stop.or(self.watch_counters()),
             stop.or(self.advance_retention_clock()),
             stop.or(self.keep_undo_data()),

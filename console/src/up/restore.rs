@@ -6,6 +6,7 @@ use shardline_admin::{
     exit::{ExitReason, Failure},
     server::Server,
 };
+use shardline_backup::archive::lifted_constraints::{PendingDdl, block_tables};
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
@@ -21,6 +22,7 @@ use shardline_model::{
     catalog::Catalog,
     id::{Incarnation, ShardId, TableId},
 };
+use shardline_rebalancer::state::{HAS_FLOWS, INVALIDATE_POSITIONS};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
@@ -33,8 +35,10 @@ pub(super) struct RestoredState {
     catalog: Catalog,
     /// The settings that the servers have taken from the original's.
     options: BTreeSet<String>,
-    /// The statements that enforce the constraints which the recovery has lifted.
-    lifted: BTreeSet<String>,
+    /// The constraints and indexes to create again.
+    lifted: BTreeSet<PendingDdl>,
+    /// The rules that keep clients from tables without their constraints.
+    blocked: Vec<String>,
     lives: BTreeSet<Incarnation>,
     /// The next AUTO_INCREMENT value of each table.
     numbers: BTreeMap<TableId, u64>,
@@ -146,10 +150,12 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
+    let blocked = block_tables(&mut catalog, &lifted)?;
     let mut restored = RestoredState {
         catalog,
         options,
         lifted,
+        blocked,
         lives: BTreeSet::new(),
         numbers: BTreeMap::new(),
     };
@@ -159,6 +165,9 @@ pub(super) async fn restore_servers(
         sequences::raise(&mut restored.numbers, &restored.catalog, &mut server).await?;
         // This copy describes the original cluster, and names its servers.
         server.run(table::DROP).await?;
+        if !server.texts(HAS_FLOWS).await?.is_empty() {
+            server.run(INVALIDATE_POSITIONS).await?;
+        }
     }
     Ok(restored)
 }
@@ -190,10 +199,10 @@ impl RestoredState {
                 "to keep the original's settings after a restart, add to local.options: {options}"
             )
         });
-        let lifted = self.lifted.iter().map(|sql| {
+        let lifted = BTreeSet::from_iter(self.lifted.iter().map(|it| &it.sql)).into_iter().map(|sql| {
             format!("a constraint or index depends on the session; before you admit clients, run with the application's time zone and SQL mode: {sql}")
         });
-        options.into_iter().chain(lifted).collect()
+        options.into_iter().chain(self.blocked.iter().cloned()).chain(lifted).collect()
     }
 
     /// Writes the restored state to a new metadata service.

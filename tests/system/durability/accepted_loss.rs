@@ -59,6 +59,7 @@ async fn definitions_return_and_moved_rows_are_saved() -> Result<()> {
     let count = "SELECT COUNT(*) FROM d.t WHERE f = 1234567.5";
     ensure!(sql::value(&mut cluster.connect(0).await?, count).await? != "40");
     cluster.shards[1].connect().await?.query_drop(script).await?;
+    run(&api, 0, "inspect data repair").await?;
     let mut client = cluster.connect(0).await?;
     ensure!(sql::value(&mut client, count).await? == "40");
 

@@ -59,6 +59,7 @@ async fn a_running_purge_stops_when_the_owner_is_lost() -> Result<()> {
     .await?;
     let mut owner = cluster.shards[1].connect().await?;
     owner.query_drop(script).await?;
+    wait::until("the repair", HANG, || run(&api, 0, "inspect data repair")).await?;
     ensure!(sql::value(&mut owner, "SELECT COUNT(*) FROM d.t").await? == "3");
     Ok(())
 }

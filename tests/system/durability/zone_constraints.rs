@@ -39,15 +39,16 @@ mod slow {
         sql::run(&mut client, &setup).await?;
         let unique = "day DATE AS (DATE(ts)) VIRTUAL, UNIQUE (day)";
         sql::run(&mut client, &fill("dumped", unique)).await?;
-        sql::run(&mut client, &fill("mixed", unique)).await?;
-        let western = "INSERT INTO d.mixed (id, ts) VALUES (3, '2020-06-01 23:00')";
+        sql::run(&mut client, &fill("old", unique)).await?;
+        let western = "INSERT INTO d.old (id, ts) VALUES (3, '2020-06-01 23:00')";
         sql::run(&mut client, &["SET time_zone = '-09:00'", western, ZONE]).await?;
         let archive = folder.path().join("archive");
         let path = archive.display().to_string();
         ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
         wait_until_archived(&archive).await?;
         sql::run(&mut client, &fill("logged", unique)).await?;
-        sql::run(&mut client, &fill("checked", "CHECK (DAY(ts) = id)")).await?;
+        sql::run(&mut client, &fill("older", "CHECK (DAY(ts) = id)")).await?;
+        sql::run(&mut client, &["RENAME TABLE d.old TO d.mixed, d.older TO d.checked"]).await?;
         sql::run(&mut client, &fill("updated", &unique.replace("UNIQUE", "KEY"))).await?;
         for table in ["dumped", "updated", "updated", "updated"] {
             sql::run(
@@ -61,6 +62,14 @@ mod slow {
         let mut recovered = UpCluster::start(&["--archive", &path], None).await?;
         let mut restored = recovered.connect().await?;
         let output = recovered.process().log_text();
+        let violation = if is_mysql() { "checked" } else { "mixed" };
+        let violation =
+            format!("INSERT INTO d.{violation} (id, ts) VALUES (7, '2020-01-01 14:00')");
+        let refused = sql::run(&mut restored, &[violation]).await;
+        ensure!(format!("{refused:?}").contains("lifted a constraint"), "{refused:?}");
+        for rule in output.split([' ', '`']).filter(|it| it.starts_with("recovery-")) {
+            ends_with(&recovered, 0, &["rule", "remove", rule]).await?;
+        }
         let printed = output
             .lines()
             .filter_map(|it| Some(it.split_once("application's time zone and SQL mode: ")?.1));
@@ -116,6 +125,17 @@ mod slow {
             .await?;
             let warnings = sql::rows(&mut client, "SHOW WARNINGS").await?.concat().concat();
             ensure!(warnings.contains("Replicas compute column 'day'"), "{warnings}");
+            wait::until("the alarm", HANG, async || {
+                ensure!(
+                    ends_with(&cluster, 0, &["shard", "journal"])
+                        .await?
+                        .contains("another time zone")
+                );
+                let alarms = json(&cluster, &["alarm", "list"]).await?.to_string();
+                ensure!(alarms.contains("differs from its primary"), "{alarms}");
+                Ok(())
+            })
+            .await?;
             let report = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
             ensure!(report.contains("entries from another time zone"), "{report}");
         }

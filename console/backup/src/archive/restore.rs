@@ -5,6 +5,7 @@ use super::{
     consistent_cut::{LocalTransaction, compute_cut},
     directory::ArchiveDir,
     files::unpack,
+    lifted_constraints::PendingDdl,
     point_index::RecoveryTarget,
     record::{DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
@@ -13,7 +14,6 @@ use super::{
     rivals, server_programs,
     shard_load::{ShardLoad, without_idle_domains},
     tools::{LoginFile, Toolset},
-    zone_constraints::Lifted,
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
 use shardline_admin::{
@@ -201,7 +201,7 @@ impl RecoveryPlan {
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<BTreeSet<String>, OperationError> {
+    ) -> Result<BTreeSet<PendingDdl>, OperationError> {
         let past = self.clone();
         let past = blocking(move || past.advance_to_consistent_cut()).await?;
         // Avoid a flush per transaction: after a power loss the restore starts over anyway.
@@ -216,14 +216,14 @@ impl RecoveryPlan {
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
-        Ok(lifted.into_iter().flatten().map(|it| it.enforce).collect())
+        Ok(lifted.into_iter().flatten().collect())
     }
 
     async fn load_all(
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<Vec<Vec<Lifted>>, OperationError> {
+    ) -> Result<Vec<Vec<PendingDdl>>, OperationError> {
         let loads = self.routes.iter().map(|(shard, route)| {
             let home = homes.get(shard).cloned();
             let (place, shard, route) = (self.place.clone(), *shard, route.clone());

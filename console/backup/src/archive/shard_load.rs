@@ -4,11 +4,11 @@ use super::{
     accounts::without_accounts,
     directory::ArchiveDir,
     large_statements::split,
+    lifted_constraints::{Lifted, PendingDdl, discard_load, lift, locate, review_indexes},
     log_file::{files_after, start},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
     tools::{LoginFile, Tool, Toolset},
-    zone_constraints::{Lifted, discard_load, lift, review_indexes},
 };
 use crate::{logical::session::Session, server_dump::block_on};
 use shardline_admin::{dialect::Dialect, error::OperationError};
@@ -44,7 +44,7 @@ pub(super) struct ShardLoad {
 
 impl ShardLoad {
     /// Returns the constraints and indexes to create again.
-    pub(super) fn run(&self, route: &ReplayPlan) -> Result<Vec<Lifted>, OperationError> {
+    pub(super) fn run(&self, route: &ReplayPlan) -> Result<Vec<PendingDdl>, OperationError> {
         let BaseDump { began_ms, form, bytes, .. } = route.base;
         tracing::info!(shard = %self.shard, bytes, "loading shard dump");
         let environment = self.place.environment(self.shard, began_ms);
@@ -66,15 +66,16 @@ impl ShardLoad {
                 self.skip_applied(&mut range)?;
             }
         }
+        let mut pending = locate(&self.address, &self.account, &lifted)?;
         // The rows are recovered, whatever this finds.
         match review_indexes(&self.address, &self.account) {
-            Ok(indexes) => lifted.extend(indexes),
+            Ok(indexes) => pending.extend(indexes),
             Err(error) => {
                 tracing::error!(%error, "cannot check the indexes on virtual columns; create them again")
             }
         }
         drop(std::fs::remove_file(&self.log));
-        Ok(lifted)
+        Ok(pending)
     }
 
     fn lift_more(

@@ -15,7 +15,10 @@ use shardline_codec::{
     generated::{RowSettings, UTC, ZoneFinder, set_time_zone},
     virtual_index::zone_dependent_indexes,
 };
-use shardline_model::sql::quote_identifier;
+use shardline_model::{
+    sql::{quote_identifier, quote_qualified},
+    swap::INTERNAL_DATABASE,
+};
 use shardline_replicate::verify::virtual_index::{IndexZone, candidate_zones, find_zone};
 use shardline_syntax::ddl::{ShownTable, UnusedVirtualColumns};
 
@@ -39,7 +42,7 @@ pub(super) async fn dump_table(
             ("INSERT IGNORE", String::new())
         }
         Rows::All => ("INSERT", String::new()),
-        Rows::Matching(condition) => ("INSERT IGNORE", format!(" WHERE {condition}")),
+        Rows::Matching { condition, .. } => ("INSERT IGNORE", format!(" WHERE {condition}")),
     };
     let (mut schema, history) = with_history(table);
     snapshot.rows("SAVEPOINT before_table").await?;
@@ -58,7 +61,24 @@ pub(super) async fn dump_table(
     {
         finder.prefer(zone);
     }
-    let mut writer = RowWriter { verb, schema: &schema, zones, control, sink, lost_geometries: 0 };
+    let (target, create) = match &table.rows {
+        Rows::Matching { staging_table: Some(name), .. } => {
+            let target = quote_qualified(INTERNAL_DATABASE, name);
+            let create = format!("CREATE TABLE IF NOT EXISTS {target} LIKE {}", schema.qualified());
+            (target, Some(create))
+        }
+        _ => (schema.qualified(), None),
+    };
+    let mut writer = RowWriter {
+        verb,
+        target,
+        create,
+        schema: &schema,
+        zones,
+        control,
+        sink,
+        lost_geometries: 0,
+    };
 
     let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
     // The constant is for a table that has only virtual columns.
@@ -189,6 +209,10 @@ fn with_history(table: &Table) -> (TableSchema, &'static str) {
 
 struct RowWriter<'a, S> {
     verb: &'static str,
+    /// The quoted name of the table that gets the rows.
+    target: String,
+    /// The statement that creates it before the first row.
+    create: Option<String>,
     schema: &'a TableSchema,
     zones: Option<ZoneFinder>,
     /// The session of `zones`.
@@ -238,6 +262,9 @@ impl<S: Sink> RowWriter<'_, S> {
     }
 
     async fn write(&mut self, mut rows: Vec<Literals>) -> Result<(), OperationError> {
+        if let Some(create) = self.create.take_if(|_| !rows.is_empty()) {
+            self.sink.execute(create.as_bytes()).await?;
+        }
         let Some(finder) = &mut self.zones else { return self.insert(&rows).await };
         let zones = finder.localize(&mut self.control.connection, &mut rows).await;
         let zones = zones.map_err(|error| self.control.failed(error))?;
@@ -261,9 +288,7 @@ impl<S: Sink> RowWriter<'_, S> {
             }
             self.sink.execute(settings.statement().as_bytes()).await?;
             if settings.is_signed() {
-                self.sink
-                    .execute(format!("FLUSH LOCAL TABLES {}", self.schema.qualified()).as_bytes())
-                    .await?;
+                self.sink.execute(format!("FLUSH LOCAL TABLES {}", self.target).as_bytes()).await?;
             }
             self.insert(&rows).await?;
         }
@@ -284,16 +309,16 @@ impl<S: Sink> RowWriter<'_, S> {
         if rows.is_empty() {
             return Ok(());
         }
-        self.sink.execute(&insert_statement(self.verb, self.schema, rows)).await
+        self.sink.execute(&insert_statement(self.verb, &self.target, self.schema, rows)).await
     }
 }
 
-fn insert_statement(verb: &str, schema: &TableSchema, rows: &[Literals]) -> Vec<u8> {
+fn insert_statement(verb: &str, target: &str, schema: &TableSchema, rows: &[Literals]) -> Vec<u8> {
     let written =
         schema.stored_columns().enumerate().filter(|(_, it)| it.generated == Generated::No);
     let (indexes, names): (Vec<_>, Vec<_>) =
         written.map(|(at, column)| (at, quote_identifier(&column.name))).unzip();
-    let head = format!("{verb} INTO {} ({}) VALUES ", schema.qualified(), names.join(","));
+    let head = format!("{verb} INTO {target} ({}) VALUES ", names.join(","));
     let mut sql = head.into_bytes();
     for row in rows {
         sql.push(b'(');

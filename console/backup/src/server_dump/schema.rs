@@ -40,7 +40,10 @@ pub(super) enum Rows {
     None,
     All,
     /// Those that match a condition. They are for a table that may have some of them.
-    Matching(String),
+    Matching {
+        condition: String,
+        staging_table: Option<String>,
+    },
 }
 
 fn defer_indexes(table: &TableSchema) -> (String, Vec<String>) {

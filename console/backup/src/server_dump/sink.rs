@@ -25,7 +25,7 @@ pub(super) struct Script<W>(pub(super) W);
 impl<W: Write> Script<W> {
     fn write(&mut self, sql: &[u8]) -> io::Result<()> {
         // Only the text of a stored object can hold semicolons, or end in a comment.
-        if !sql.starts_with(b"CREATE") {
+        if !sql.starts_with(b"CREATE") || sql.starts_with(b"CREATE TABLE IF NOT EXISTS ") {
             self.0.write_all(sql)?;
             return self.0.write_all(b";\n");
         }

@@ -88,16 +88,13 @@ pub(super) async fn run(
     })?
 }
 
-/// Readies the shard whose broadcast copy is about to be written.
+/// Readies the shards whose rows are about to be written.
 async fn prepare_repair(
     readers: &mut Connections<'_>,
     comparison: &Comparison,
 ) -> Result<(), OperationError> {
-    let side = match comparison.repair {
-        Some(Repair::DeleteCopy) => &comparison.source,
-        Some(Repair::ReplaceCopy) => &comparison.target,
-        Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
-    };
+    let inserted = (comparison.repair == Some(Repair::InsertRow)).then_some(&comparison.target);
+    let Some(side) = comparison.erased_side().or(inserted) else { return Ok(()) };
     for shard in &side.shards {
         let definition =
             readers.query(*shard, &format!("SHOW CREATE TABLE {}", side.table)).await?;
@@ -159,18 +156,35 @@ impl Batch<'_> {
         let scan = self.locks.scan;
         match &mut self.source {
             Some(source) => Ok(source),
-            none => Ok(none.insert(RowSource::open(scan, self.shard, &*scan.base_table()?).await?)),
+            none => {
+                Ok(none.insert(RowSource::open(scan, self.shard, &*scan.source_table()?).await?))
+            }
         }
     }
 
     async fn has_match(&mut self, row: &SourceRow) -> Result<bool, OperationError> {
         let comparison = self.comparison;
-        // A misplaced row still needs its entry, but a misplaced entry is never found.
-        let is_entry = matches!(comparison.repair, Some(Repair::InsertEntry { .. }));
+        // A misplaced row still needs its entry, but what is inserted counts only on its owner.
+        let needs_owner =
+            matches!(comparison.repair, Some(Repair::InsertEntry { .. } | Repair::InsertRow));
         for shard in &comparison.target.shards {
-            if (!is_entry || row.route == Some(*shard))
+            if (!needs_owner || row.route == Some(*shard))
                 && !self.lock(*shard, &comparison.select_match(row, 0)).await?.is_empty()
             {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Whether any shard of the target owns a row with this key, whose shard key may have changed.
+    async fn has_key(&mut self, condition: &str) -> Result<bool, OperationError> {
+        let Comparison { target, route, .. } = self.comparison;
+        for shard in &target.shards {
+            let owned =
+                route.as_ref().map(|it| format!(" AND {it} = {}", shard.0)).unwrap_or_default();
+            let select = format!("SELECT 1 FROM {} WHERE {condition}{owned}", target.table);
+            if !self.lock(*shard, &select).await?.is_empty() {
                 return Ok(true);
             }
         }
@@ -205,6 +219,30 @@ impl Batch<'_> {
                 self.locks.query(shard, &format!("DELETE {from}")).await?;
                 return Ok(Outcome::Repaired(finding));
             }
+            Some(Repair::DeleteDuplicate { digest, chosen }) => {
+                let Some(owner) = row.route else { return Ok(Outcome::Inconsistent(finding)) };
+                let select = format!("SELECT HEX({}) {from}", digest.sql);
+                let owned = self.lock(owner, &select).await?;
+                let owner_name = &self.locks.scan.shard(owner)?.name;
+                let advice = if owned.is_empty() {
+                    "lacks it; to move it there, run misplaced-rows.sql (see shardline shard journal)".to_owned()
+                } else if *chosen != Some(owner) && owned != self.lock(shard, &select).await? {
+                    format!("has other values; to keep those, use --from {owner_name}")
+                } else {
+                    self.locks.query(shard, MARK).await?;
+                    self.locks.query(shard, &format!("DELETE {from}")).await?;
+                    return Ok(Outcome::Repaired(finding));
+                };
+                return Ok(Outcome::Inconsistent(format!("{finding}, which {advice}")));
+            }
+            Some(Repair::InsertRow) => {
+                if self.has_key(&condition).await? {
+                    return Ok(Outcome::Inconsistent(format!(
+                        "{name}: the table has other values, and keeps them"
+                    )));
+                }
+                self.source().await?.statements("INSERT IGNORE", &target.table, &condition).await?
+            }
             Some(Repair::InsertEntry { unique }) => {
                 let locator = &target.values[comparison.required..];
                 let is_taken = equal(&target.values[..*unique], &row.values);
@@ -227,7 +265,13 @@ impl Batch<'_> {
             }
             Some(Repair::ReplaceCopy) => {
                 self.locks.query(to, MARK).await?;
-                self.source().await?.statements(&condition).await?
+                // MariaDB's REPLACE sees no change in a row that differs only in a generated value.
+                let delete = vec![format!("DELETE {from}")];
+                [
+                    delete,
+                    self.source().await?.statements("REPLACE", &target.table, &condition).await?,
+                ]
+                .concat()
             }
         };
         if !statements.is_empty() {
@@ -240,6 +284,10 @@ impl Batch<'_> {
             }
             self.locks.query(to, "ROLLBACK TO unrepaired").await?;
         }
-        Ok(Outcome::Inconsistent(format!("{finding}, and cannot be copied exactly")))
+        let cause = match comparison.repair {
+            Some(Repair::InsertRow) => "which violates a unique key or does not fit its definition",
+            _ => "and cannot be copied exactly",
+        };
+        Ok(Outcome::Inconsistent(format!("{finding}, {cause}")))
     }
 }

@@ -2,6 +2,7 @@
 //! matching row in a target table. No I/O.
 
 use super::sql::{Value, ValueKind};
+use shardline_failover::saved_rows::staging_table;
 use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
@@ -24,6 +25,8 @@ const VOLATILE: [&str; 7] = ["()", "current_", "curtime(", "utc_", "sysdate(", "
 /// What is checked. The repair of each kind affects the later ones.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
+    /// That a table has the saved rows which the operator has loaded on a shard.
+    SavedRows(TableId, ShardId),
     /// That a table has no rows on a shard that does not own them.
     Ownership(TableId),
     Broadcast(TableId),
@@ -43,6 +46,8 @@ pub(super) struct Authority {
     pub(super) chosen: Option<ShardId>,
     /// The shards that have lost commits.
     pub(super) outdated: BTreeSet<ShardId>,
+    /// The saved rows to restore.
+    pub(super) loaded: BTreeSet<(TableId, ShardId)>,
 }
 
 impl Authority {
@@ -73,6 +78,11 @@ pub(super) enum Repair {
     DeleteCopy,
     /// The source replaces the row of an outdated broadcast copy.
     ReplaceCopy,
+    /// The source is a saved row, and is inserted unless the table has its key.
+    InsertRow,
+    /// The source is a misplaced row. It is deleted if its owner has the same `digest` for its key, or
+    /// has the key and is `chosen`.
+    DeleteDuplicate { digest: Value, chosen: Option<ShardId> },
 }
 
 /// Each row of `source` must have a match in `target`.
@@ -91,6 +101,17 @@ pub(super) struct Comparison {
     /// What the lack of a match means.
     pub(super) problem: String,
     pub(super) repair: Option<Repair>,
+}
+
+impl Comparison {
+    /// The side whose rows the repair may delete or overwrite. Index entries do not count.
+    pub(super) fn erased_side(&self) -> Option<&Side> {
+        match self.repair.as_ref()? {
+            Repair::DeleteCopy | Repair::DeleteDuplicate { .. } => Some(&self.source),
+            Repair::ReplaceCopy => Some(&self.target),
+            Repair::DeleteEntry | Repair::InsertEntry { .. } | Repair::InsertRow => None,
+        }
+    }
 }
 
 impl Subject {
@@ -118,6 +139,11 @@ impl Subject {
                 }
             }
         }
+        for &(id, shard) in &authority.loaded {
+            let name = catalog.table_by_id(id).map(|it| format!("{}.{}", it.database, it.name));
+            let name = name.unwrap_or_else(|| "a dropped table".to_owned());
+            all.insert(Self::SavedRows(id, shard), format!("saved rows of {name}"));
+        }
         for entry in &catalog.recycle_bin.tables {
             if !entry.is_purging && !entry.shards.is_disjoint(&authority.outdated) {
                 let name = format!("recycled table {}.{}", entry.table.database, entry.table.name);
@@ -130,7 +156,8 @@ impl Subject {
     /// Returns the subject's table, under the name that it has on the shards.
     pub(super) fn table(&self, catalog: &Catalog) -> Option<Arc<Table>> {
         match self {
-            Self::Ownership(id)
+            Self::SavedRows(id, _)
+            | Self::Ownership(id)
             | Self::Broadcast(id)
             | Self::GlobalIndex(id)
             | Self::ForeignKey(id, _) => catalog.table_by_id(*id).cloned(),
@@ -150,12 +177,21 @@ impl Subject {
         catalog: &Catalog,
         authority: &Authority,
     ) -> Result<Vec<Comparison>, String> {
-        let Some(table) = &self.table(catalog) else { return Ok(Vec::new()) };
+        let Some(table) = &self.table(catalog) else {
+            let Self::SavedRows(id, shard) = self else { return Ok(Vec::new()) };
+            return Err(format!(
+                "the table was dropped or replaced; copy what you need from {INTERNAL_DATABASE}.{} on {}, \
+                 and drop that",
+                staging_table(*id),
+                catalog.shard_name(*shard)
+            ));
+        };
         let planner = Planner { catalog, authority };
         if !matches!(self, Self::Recycled(_)) {
             planner.require_steady(table)?;
         }
         let planned = match self {
+            Self::SavedRows(_, shard) => planner.saved_rows(table, *shard),
             // A table without a key has never moved.
             Self::Ownership(_) => Some(planner.ownership(table).unwrap_or_default()),
             Self::Broadcast(_) if table.kind != TableKind::Broadcast => return Ok(Vec::new()),
@@ -204,6 +240,16 @@ fn row_key(table: &Table) -> Option<Vec<Value>> {
         table,
         &table.unique_keys.iter().find(|key| key.columns.iter().all(is_required))?.columns,
     )
+}
+
+/// A hash of the values that the copies of a row must share.
+fn row_digest(table: &Table) -> Value {
+    let local = table.generated_columns().filter(|(it, expression)| {
+        table.reads_time_zone(&it.name, expression)
+            && !VOLATILE.iter().any(|call| expression.contains(call))
+    });
+    let written = table.columns.iter().filter(|it| !it.generated);
+    Value::digest(&Vec::from_iter(written.chain(local.map(|it| it.0)).map(Value::of)))
 }
 
 struct Planner<'a> {
@@ -265,18 +311,49 @@ impl Planner<'_> {
         Some(owner_sql(placement, &table.key_types().ok()?, &key.collect::<Option<Vec<_>>>()?))
     }
 
-    /// An outdated disk may have rows that have since moved away. They are deleted if their owner
-    /// has lost nothing. After a loss of commits, only the shards that lost them are read.
-    fn ownership(&self, table: &Table) -> Option<Vec<Comparison>> {
-        let owner = match table.kind {
+    /// SQL for the number of the shard that owns a row; `None` for a broadcast table.
+    fn owner(&self, table: &Table) -> Option<String> {
+        match table.kind {
             TableKind::Sharded(_) => {
                 let key: Vec<_> =
                     table.key_column_names().into_iter().map(quote_identifier).collect();
-                owner_sql(&table.group(self.catalog)?.placement, &table.key_types().ok()?, &key)
+                Some(owner_sql(
+                    &table.group(self.catalog)?.placement,
+                    &table.key_types().ok()?,
+                    &key,
+                ))
             }
-            TableKind::Single { shard } => shard.0.to_string(),
-            TableKind::Broadcast => return None,
+            TableKind::Single { shard } => Some(shard.0.to_string()),
+            TableKind::Broadcast => None,
+        }
+    }
+
+    /// Each saved row must be on its current owner, or in every broadcast copy.
+    fn saved_rows(&self, table: &Table, shard: ShardId) -> Option<Vec<Comparison>> {
+        let key = row_key(table)?;
+        let side = self.side(table, [key.clone(), vec![row_digest(table)]].concat())?;
+        let staging = quote_qualified(INTERNAL_DATABASE, &staging_table(table.id));
+        let compare = |shards, route| Comparison {
+            source: Side { table: staging.clone(), shards: [shard].into(), ..side.clone() },
+            target: Side { shards, ..side.clone() },
+            key: key.clone(),
+            required: 0,
+            shown: key.clone(),
+            route: Some(route),
+            problem: "the table lacks the saved row".to_owned(),
+            repair: Some(Repair::InsertRow),
         };
+        Some(if table.kind == TableKind::Broadcast {
+            self.copies().into_iter().map(|it| compare([it].into(), it.0.to_string())).collect()
+        } else {
+            vec![compare(side.shards.clone(), self.owner(table)?)]
+        })
+    }
+
+    /// An outdated disk may have rows that have since moved away. They are deleted if their owner
+    /// has lost nothing, or has them. After a loss of commits, only the shards that lost them are read.
+    fn ownership(&self, table: &Table) -> Option<Vec<Comparison>> {
+        let owner = self.owner(table)?;
         let key = row_key(table)?;
         // No target has a match, so each row that meets the condition is a finding.
         let find = |shard: ShardId, condition: String, repair| {
@@ -289,7 +366,7 @@ impl Planner<'_> {
                 key: key.clone(),
                 required: 1,
                 shown: key.clone(),
-                route: None,
+                route: Some(owner.clone()),
                 problem: "the row belongs to another shard".to_owned(),
                 repair,
             })
@@ -302,8 +379,17 @@ impl Planner<'_> {
         let deletes = read().filter(|shard| outdated.contains(shard)).map(|shard| {
             find(shard, format!("{owner} NOT IN (-1{doubtful})"), Some(Repair::DeleteCopy))
         });
+        let repair = self.authority.repairs.then(|| {
+            if self.catalog.global_indexes.contains_key(&table.id) {
+                Repair::DeleteEntry
+            } else {
+                Repair::DeleteDuplicate { digest: row_digest(table), chosen: self.authority.chosen }
+            }
+        });
         deletes
-            .chain(read().map(|shard| find(shard, format!("{owner} <> {}", shard.0), None)))
+            .chain(
+                read().map(|shard| find(shard, format!("{owner} <> {}", shard.0), repair.clone())),
+            )
             .collect()
     }
 
@@ -348,13 +434,7 @@ impl Planner<'_> {
     /// right answer only if those agree.
     fn broadcast(&self, table: &Table) -> Option<Vec<Comparison>> {
         let (key, copies) = (row_key(table)?, self.copies());
-        let local = table.generated_columns().filter(|(it, expression)| {
-            table.reads_time_zone(&it.name, expression)
-                && !VOLATILE.iter().any(|call| expression.contains(call))
-        });
-        let written = table.columns.iter().filter(|it| !it.generated);
-        let stored = Vec::from_iter(written.chain(local.map(|it| it.0)).map(Value::of));
-        let whole = [key.clone(), vec![Value::digest(&stored)]].concat();
+        let whole = [key.clone(), vec![row_digest(table)]].concat();
         let compare = |from: ShardId, to: ShardId, values: &[Value], verb: &str, repair| {
             let side = self.side(table, values.to_vec())?;
             Some(Comparison {

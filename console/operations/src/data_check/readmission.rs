@@ -89,14 +89,22 @@ impl Check<'_> {
         }
 
         let reads_all = waiting.keys().any(|id| may_have_unowned_rows(&catalog, *id));
-        self.objects.retain(|_, report| report.inconsistent == 0);
+        // A saved row that was not restored leaves its table consistent.
+        let is_consistent = |subject: &Subject, report: &ObjectReport| {
+            report.inconsistent == 0 || matches!(subject, Subject::SavedRows(..))
+        };
+        self.objects.retain(|subject, report| is_consistent(subject, report));
         self.check_subjects(|subject| match subject {
-            Subject::Broadcast(_) => true,
+            Subject::SavedRows(..) | Subject::Broadcast(_) => true,
             Subject::Ownership(_) => reads_all,
             Subject::GlobalIndex(_) | Subject::Recycled(_) | Subject::ForeignKey(..) => false,
         })
         .await?;
-        if self.objects.values().all(|report| report.problem().is_none()) {
+        if self
+            .objects
+            .iter()
+            .all(|(it, report)| report.error.is_none() && is_consistent(it, report))
+        {
             for (id, mark) in waiting {
                 control.propose(Stage::Rows.complete(&control.catalog(), id, mark)).await?;
             }

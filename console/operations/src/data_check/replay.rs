@@ -305,7 +305,10 @@ impl<'a> Replay<'a> {
         }
         let (database, table, condition) = (database.clone(), table.clone(), "TRUE".to_owned());
         self.supervisor
-            .save_before_repair(self.shard, RowSelection { database, table, condition })
+            .save_before_repair(
+                self.shard,
+                RowSelection { database, table, condition, staging_table: None },
+            )
             .await
     }
 

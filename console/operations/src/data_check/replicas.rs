@@ -1,14 +1,12 @@
 //! Compares each replica's tables with its primary's, without locks.
 
-use super::report::ObjectReport;
+use super::{
+    replica_indexes::{FINDING, has_other_index_entries},
+    report::ObjectReport,
+};
 use crate::control::ControlPlane;
 use shardline_admin::{error::OperationError, server::place};
 use shardline_backup::logical::session::Session;
-use shardline_codec::{
-    definition::TableSchema,
-    generated::{UTC, set_time_zone},
-    virtual_index::zone_dependent_indexes,
-};
 use shardline_model::{
     catalog::{Shard, Table},
     sql::quote_string,
@@ -16,10 +14,7 @@ use shardline_model::{
 use shardline_replicate::{
     chunk::KeyedTable,
     throttle::JobThrottle,
-    verify::{
-        DifferenceKind, Replication, Verifier, differing_element, row_hash,
-        virtual_index::{IndexZone, candidate_zones, find_zone},
-    },
+    verify::{DifferenceKind, Replication, Verifier, differing_element, row_hash},
 };
 use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeSet, time::Instant};
@@ -27,7 +22,7 @@ use std::{collections::BTreeSet, time::Instant};
 /// How long a replica may lag, in seconds.
 const LAG_MAX_S: u32 = 60;
 /// A hot row can change and change back between two reads, so a difference must recur this often.
-const CONFIRMATIONS: usize = 8;
+pub(super) const CONFIRMATIONS: usize = 8;
 /// Each query lists the name and a hash of the objects in `{database}`. An event's status is omitted,
 /// because replicas disable events.
 const OBJECTS: [&str; 4] = [
@@ -41,9 +36,9 @@ const OBJECTS: [&str; 4] = [
      FROM information_schema.events WHERE event_schema = {database}",
 ];
 
-struct Servers {
-    primary: Session,
-    replica: Session,
+pub(super) struct Servers {
+    pub(super) primary: Session,
+    pub(super) replica: Session,
 }
 
 impl Replication for Servers {
@@ -174,7 +169,7 @@ async fn check_table(
         return Ok(());
     }
     if has_other_index_entries(servers, &schema).await? {
-        add("an index has entries from another time zone; give all servers the application's zone, and create the index again".to_owned());
+        add(FINDING.to_owned());
     }
     let history = format!("{} FOR SYSTEM_TIME ALL", schema.qualified());
     if ShownTable::parse(&schema.create).is_versioned()
@@ -209,42 +204,6 @@ async fn check_table(
         }
         tokio::time::sleep(begun.elapsed()).await;
     }
-}
-
-/// MariaDB's applier computes the entries of an index on a virtual column in its own zone.
-async fn has_other_index_entries(
-    servers: &mut Servers,
-    schema: &TableSchema,
-) -> Result<bool, OperationError> {
-    if zone_dependent_indexes(schema).is_empty() {
-        return Ok(false);
-    }
-    let zones = candidate_zones(&mut servers.primary).await?;
-    // A write in between may rule out a zone.
-    for _ in 0..CONFIRMATIONS {
-        let zone = match index_zone(&mut servers.primary, schema, &zones).await? {
-            IndexZone::Default => zones.iter().take(1).cloned().collect(),
-            IndexZone::Other(zone) => vec![zone],
-            IndexZone::Mixed => return Ok(false),
-        };
-        servers.catch_up().await?;
-        if index_zone(&mut servers.replica, schema, &zone).await? != IndexZone::Mixed {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-async fn index_zone(
-    server: &mut Session,
-    schema: &TableSchema,
-    zones: &[String],
-) -> Result<IndexZone, OperationError> {
-    server.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
-    server.run("BEGIN").await?;
-    let found = find_zone(server, schema, zones).await;
-    server.run("ROLLBACK").await?;
-    server.run(&set_time_zone(UTC)).await.and(found)
 }
 
 /// Compares rows that have no key as a whole.

@@ -1,4 +1,4 @@
-//! Copies a row of a broadcast table with the shared codec. The comparison does not use that, so it
+//! Copies a row with the shared codec. The comparison does not use that, so it
 //! can reject the copy.
 
 use super::scan::Scan;
@@ -54,9 +54,11 @@ impl RowSource {
         Err(OperationError::precondition("data_check", text))
     }
 
-    /// The statements that replace the row on another shard; none if no settings reproduce it.
+    /// The statements that write the row into `target`; none if no settings reproduce it.
     pub(super) async fn statements(
         &mut self,
+        verb: &str,
+        target: &str,
         condition: &str,
     ) -> Result<Vec<String>, OperationError> {
         let Self { server, schema } = self;
@@ -90,10 +92,8 @@ impl RowSource {
             .map(|(it, value)| (quote_identifier(&it.name), String::from_utf8_lossy(value)))
             .unzip();
         Ok(vec![
-            // MariaDB's REPLACE sees no change in a row that differs only in a generated value.
-            format!("DELETE FROM {table} WHERE {condition}"),
             settings.statement(),
-            format!("REPLACE INTO {table} ({}) VALUES ({})", names.join(","), values.join(",")),
+            format!("{verb} INTO {target} ({}) VALUES ({})", names.join(","), values.join(",")),
             RowSettings::default().statement(),
         ])
     }

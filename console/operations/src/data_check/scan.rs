@@ -15,10 +15,11 @@ use shardline_admin::{
     server::{Server, number},
 };
 use shardline_backup::server_dump::RowSelection;
-use shardline_failover::Supervisor;
+use shardline_failover::{Supervisor, saved_rows::staging_table};
 use shardline_model::{
     catalog::{Catalog, Shard, Table},
     id::ShardId,
+    swap::INTERNAL_DATABASE,
 };
 use shardline_repair::lost_commits::{self, Stage};
 use std::{
@@ -38,6 +39,9 @@ const READING: &[&str] = &[
     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
 ];
 
+/// The shard, table and condition of rows that have been saved.
+pub(super) type SavedSelections = tokio::sync::Mutex<BTreeSet<(ShardId, String, String)>>;
+
 /// The check of one subject, on the catalog that it was planned with.
 pub(super) struct Scan<'a> {
     pub(super) control: &'a ControlPlane,
@@ -46,8 +50,7 @@ pub(super) struct Scan<'a> {
     subject: &'a Subject,
     authority: &'a Authority,
     comparisons: Vec<Comparison>,
-    /// The shards whose rows have been saved.
-    saved: tokio::sync::Mutex<BTreeSet<ShardId>>,
+    saved: &'a SavedSelections,
     /// The result of [`Scan::require_utc_indexes`].
     indexes: tokio::sync::OnceCell<Result<(), OperationError>>,
 }
@@ -91,6 +94,7 @@ pub(super) async fn check(
     supervisor: &Supervisor,
     subject: &Subject,
     authority: &Authority,
+    saved: &SavedSelections,
     report: &mut ObjectReport,
 ) {
     let catalog = control.catalog();
@@ -105,7 +109,7 @@ pub(super) async fn check(
         subject,
         authority,
         comparisons,
-        saved: Default::default(),
+        saved,
         indexes: Default::default(),
     };
     let mut is_disputed = false;
@@ -117,6 +121,13 @@ pub(super) async fn check(
             }
         }
         is_disputed |= comparison.repair.is_none() && report.inconsistent > 0;
+    }
+    // A later repair would restore rows that clients have deleted since.
+    if let Subject::SavedRows(table, shard) = subject {
+        let drop = format!("DROP TABLE {INTERNAL_DATABASE}.{}", staging_table(*table));
+        if let Err(error) = Connections::new(&scan, READING).query(*shard, &drop).await {
+            report.set_error(&error.message);
+        }
     }
 }
 
@@ -135,6 +146,14 @@ impl Scan<'_> {
             }
         });
         table.ok_or_else(|| OperationError::precondition("changed_meanwhile", "the table is gone"))
+    }
+
+    /// The table from which a repair copies rows.
+    pub(super) fn source_table(&self) -> Result<Arc<Table>, OperationError> {
+        let table = self.base_table()?;
+        let Subject::SavedRows(id, _) = self.subject else { return Ok(table) };
+        let (database, name) = (INTERNAL_DATABASE.to_owned(), staging_table(*id));
+        Ok(Arc::new(Table { database, name, ..Table::clone(&table) }))
     }
 
     /// Fails if the comparison or its repair would compute index entries in the wrong time zone, or
@@ -156,7 +175,12 @@ impl Scan<'_> {
             return Ok(());
         }
         let check = async || {
-            let mut previous = None;
+            let mut previous = match self.subject {
+                Subject::SavedRows(_, shard) => {
+                    Some(RowSource::open(self, *shard, &*self.source_table()?).await?)
+                }
+                _ => None,
+            };
             let sides = self.comparisons.iter().flat_map(|it| [&it.source, &it.target]);
             let shards = std::collections::BTreeSet::from_iter(sides.flat_map(|it| &it.shards));
             for shard in shards {
@@ -178,7 +202,14 @@ impl Scan<'_> {
             return Err(changed("the table was altered or moved during the check".to_owned()));
         }
         let marks = lost_commits::marked(&now);
-        for id in comparison.source.shards.union(&comparison.target.shards) {
+        // The deletion of a misplaced row relies on its owner.
+        let needs_owners = comparison.repair.is_some() && comparison.target.shards.is_empty();
+        let owners = self
+            .catalog
+            .shards
+            .keys()
+            .filter(|it| needs_owners && !self.catalog.is_compute_node(**it));
+        for id in comparison.source.shards.union(&comparison.target.shards).chain(owners) {
             let shard = self.shard(*id)?;
             if !serves(&now, *id)
                 || Stage::Schema.is_pending(&now, *id)
@@ -197,20 +228,25 @@ impl Scan<'_> {
     /// Saves the rows that the comparison's repair may delete or overwrite, once for each shard. An
     /// outdated disk may hold another table under this name, or the last copy of a row.
     async fn save_rows(&self, comparison: &Comparison) -> Result<(), OperationError> {
-        let side = match comparison.repair {
-            Some(Repair::DeleteCopy) => &comparison.source,
-            Some(Repair::ReplaceCopy) => &comparison.target,
-            Some(Repair::DeleteEntry | Repair::InsertEntry { .. }) | None => return Ok(()),
-        };
+        let Some(side) = comparison.erased_side() else { return Ok(()) };
         let table = self.subject.table(&self.catalog);
         let table = table.ok_or_else(|| OperationError::not_found("table", &side.table))?;
         for shard in &side.shards {
-            if self.saved.lock().await.insert(*shard) {
-                let (database, table) = (table.database.clone(), table.name.clone());
-                let rows =
-                    RowSelection { database, table, condition: comparison.without_exempt("TRUE") };
+            let condition = comparison.without_exempt("TRUE");
+            let selection = (*shard, side.table.clone(), condition.clone());
+            if self.saved.lock().await.contains(&selection) {
+                continue;
+            }
+            let staging_table =
+                (!matches!(self.subject, Subject::Recycled(_))).then(|| staging_table(table.id));
+            let (database, table) = (table.database.clone(), table.name.clone());
+            let rows = RowSelection { database, table, condition, staging_table };
+            if matches!(comparison.repair, Some(Repair::DeleteDuplicate { .. })) {
+                self.supervisor.save_misplaced_rows(self.shard(*shard)?, rows).await?;
+            } else {
                 self.supervisor.save_before_repair(self.shard(*shard)?, rows).await?;
             }
+            self.saved.lock().await.insert(selection);
         }
         Ok(())
     }

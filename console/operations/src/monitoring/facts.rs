@@ -12,6 +12,7 @@ use shardline_admin::{
 };
 use shardline_base::unix_s;
 use shardline_config::{SharedSettings, planner::confirmations::unconfirmed_tables};
+use shardline_failover::differing::differs;
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
 use shardline_monitor::inspection::{
@@ -114,6 +115,15 @@ impl Monitoring {
         let checked = self.control.data_check().report.unwrap_or_default().objects;
         facts.inconsistent_data =
             checked.iter().filter_map(|it| Some((it.object.clone(), it.problem()?))).collect();
+        for shard in catalog.shards.values() {
+            for name in shard.replicas.iter().map(place).filter(|it| differs(&catalog, shard, it)) {
+                let object = format!("replica {name} of {}", shard.name);
+                if !checked.iter().any(|it| it.object == object) {
+                    let problem = "differs from its primary; run shardline inspect data check";
+                    facts.inconsistent_data.push((object, problem.to_owned()));
+                }
+            }
+        }
         facts.inconsistent_data.extend(self.recovery.half_restored_databases().await);
         facts.found_anew = self.inspection_news();
         facts.binlog_behind_s = self.control.binlog_behind_s().await;

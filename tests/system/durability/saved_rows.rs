@@ -1,0 +1,147 @@
+//! Saved rows return to the shard that owns them now.
+
+mod slow {
+    use crate::durability::{
+        data_check::wait_until_forgotten,
+        standalone::{run, wait_until_recorded},
+    };
+    use anyhow::{Result, ensure};
+    use mysql_async::prelude::Queryable;
+    use shardline_tests::{Cluster, ClusterConfig, sql, timing::HANG, wait};
+    use std::ffi::OsString;
+
+    async fn start() -> Result<Cluster> {
+        Cluster::start(ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() }).await
+    }
+
+    /// Runs every script with this name on s2.
+    async fn load(cluster: &Cluster, api: &[OsString], file: &str) -> Result<()> {
+        let journal = run(api, 0, "shard journal -o json").await?;
+        ensure!(journal.contains(file), "{journal}");
+        for path in journal.split([' ', '"']).filter(|word| word.ends_with(file)) {
+            cluster.shards[1].connect().await?.query_drop(std::fs::read(path)?).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_are_restored_after_a_reshard_without_replacing_newer_ones() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL, n INT, UNIQUE (k, n)) \
+         SHARD BY RANGE (k) (VALUES LESS THAN (10) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+            "INSERT INTO d.t VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3), (4, 4, 4), (5, 5, 5)",
+            "CREATE TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW SET NEW.n = 2",
+        ];
+        sql::run(&mut client, &setup).await?;
+        cluster.shards[1].take_image()?;
+        run(&api, 0, "rebalance start --table d.t --range 0..10 --to s2 --yes").await?;
+        let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
+        run(&api, 0, &format!("rebalance pause {job}")).await?;
+        wait_until_recorded(&cluster, 1).await?;
+        cluster.shards[1].restore_image().await?;
+        cluster.shards[1].restart().await?;
+        run(&api, 0, "shard switchover s2 --force --yes").await?;
+        run(&api, 0, &format!("rebalance finish {job} --yes")).await?;
+        run(&api, 0, "inspect data repair").await?;
+
+        let mut client = cluster.connect(0).await?;
+        let later = [
+            "ALTER TABLE d.t SHARD BY RANGE (k) (VALUES LESS THAN (5) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+            // One row has the key of a saved one on another shard, and one has its unique values.
+            "INSERT INTO d.t VALUES (1, 50, 0), (9, 2, 0)",
+        ];
+        sql::run(&mut client, &later).await?;
+        load(&cluster, &api, "moved-rows.sql").await?;
+        let rows = "SELECT GROUP_CONCAT(id, ':', k, ':', n ORDER BY id) FROM d.t";
+        ensure!(sql::value(&mut client, rows).await? == "1:50:2,9:2:2");
+        let report = run(&api, 2, "inspect data repair").await?;
+        ensure!(
+            report.contains("has other values") && report.contains("violates a unique key"),
+            "{report}"
+        );
+        ensure!(sql::value(&mut client, rows).await? == "1:50:2,3:3:3,4:4:4,5:5:5,9:2:2");
+
+        sql::run(&mut client, &["DELETE FROM d.t WHERE k IN (3, 5)"]).await?;
+        run(&api, 0, "inspect data repair").await?;
+        ensure!(sql::value(&mut client, rows).await? == "1:50:2,4:4:4,9:2:2");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_shards_return_from_images_before_a_reshard() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let rows = Vec::from_iter((0..40).map(|id| format!("({id}, 1234567.5)"))).join(",");
+        let tables = [
+            ("d.a", "SHARD BY HASH (id)", "SINGLE ON s2"),
+            ("d.b", "SINGLE ON s2", "SHARD BY HASH (id)"),
+            ("d.c", "SHARD BY HASH (id)", "BROADCAST"),
+        ];
+        sql::run(&mut client, &["CREATE DATABASE d"]).await?;
+        for (name, before, _) in tables {
+            let create = format!("CREATE TABLE {name} (id INT PRIMARY KEY, f FLOAT) {before}");
+            sql::run(&mut client, &[create, format!("INSERT INTO {name} VALUES {rows}")]).await?;
+        }
+        wait_until_forgotten(&cluster).await?;
+        cluster.shards.iter_mut().try_for_each(|it| it.take_image())?;
+        sql::run(
+            &mut client,
+            &tables.map(|(name, _, after)| format!("ALTER TABLE {name} {after}")),
+        )
+        .await?;
+        for shard in 0..2 {
+            wait_until_recorded(&cluster, shard).await?;
+            cluster.shards[shard].restore_image().await?;
+            cluster.shards[shard].restart().await?;
+        }
+        for shard in ["s1", "s2"] {
+            run(&api, 0, &format!("shard switchover {shard} --force --yes")).await?;
+        }
+
+        let report = run(&api, 1, "inspect data repair --from s1").await?;
+        ensure!(report.contains("run misplaced-rows.sql"), "{report}");
+        load(&cluster, &api, "misplaced-rows.sql").await?;
+        load(&cluster, &api, "repaired-rows.sql").await?;
+        run(&api, 0, "inspect data repair").await?;
+        for (name, ..) in tables {
+            let sums = format!("SELECT COUNT(*), SUM(id) FROM {name} WHERE f = 1234567.5");
+            let read = async || sql::rows(&mut cluster.connect(0).await?, &sums).await;
+            ensure!(
+                wait::until("the shards serve", HANG, read).await? == [["40", "780"]],
+                "{name}"
+            );
+        }
+        run(&api, 0, "inspect data check").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_misplaced_row_is_deleted_only_if_its_owner_has_it() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, name CHAR(9)) SINGLE ON s1",
+            "INSERT INTO d.t VALUES (1, 'same'), (2, 'other')",
+        ];
+        sql::run(&mut cluster.connect(0).await?, &setup).await?;
+        let mut other = cluster.shards[1].connect().await?;
+        sql::run(
+            &mut other,
+            &["INSERT INTO d.t VALUES (1, 'same'), (2, 'OTHER'), (3, 'last copy')"],
+        )
+        .await?;
+        for (command, left) in [("check", "1,2,3"), ("repair", "2,3"), ("repair --from s1", "3")] {
+            run(&api, 2, &format!("inspect data {command}")).await?;
+            ensure!(
+                sql::value(&mut other, "SELECT GROUP_CONCAT(id) FROM d.t").await? == left,
+                "{command}"
+            );
+        }
+        Ok(())
+    }
+}
