@@ -366,6 +366,14 @@ impl Imports {
             )
             .hint(hint));
         }
+        if let (Request::Rollback { .. }, Some(reason)) =
+            (request, view::rollback_obstacle(&job, &catalog))
+        {
+            return Err(OperationError::precondition(
+                "import",
+                format!("cannot roll back import {id}: {reason}"),
+            ));
+        }
         if let Some((_, pending)) =
             job.pending(&catalog).filter(|(_, it)| it.ends() || !request.ends())
         {

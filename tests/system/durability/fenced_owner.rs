@@ -3,7 +3,13 @@
 use super::standalone::{run, wait_until_recorded};
 use anyhow::{Context, Result, ensure};
 use mysql_async::prelude::Queryable;
-use shardline_tests::{Cluster, ClusterConfig, Server, sql, timing::HANG, wait};
+use shardline_tests::{
+    Cluster, ClusterConfig, Server,
+    import::{ImportCommand, Source},
+    sql,
+    timing::HANG,
+    wait,
+};
 
 async fn start() -> Result<Cluster> {
     Cluster::start(ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() }).await
@@ -105,6 +111,11 @@ async fn the_cluster_binlog_does_not_reuse_positions() -> Result<()> {
     )
     .await?;
     run(&api, 0, "cdc enable --shard s1").await?;
+    let source = Source::start("shop").await?;
+    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    let import = ImportCommand(api.clone());
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     cluster.shards[0].take_image()?;
     sql::run(&mut client, &["INSERT INTO d.t VALUES (1)"]).await?;
     // The merger keeps writing, so the recorded position never equals the current one for long.
@@ -134,6 +145,9 @@ async fn the_cluster_binlog_does_not_reuse_positions() -> Result<()> {
     })
     .await?;
     ensure!(cluster.catalog().await?.records.contains_key("stopped-binlog"));
+    ensure!(import.json("status 1").await?["problem"].to_string().contains("gets no more changes"));
+    import.ends_with(5, "rollback 1 --yes").await?;
+    import.ends_with(0, "finish 1 --yes").await?;
     run(&api, 0, "cdc disable --yes").await?;
     run(&api, 0, "cdc enable").await.map(drop)
 }

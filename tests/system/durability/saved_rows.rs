@@ -144,4 +144,78 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn restored_rows_respect_the_current_definition_and_keys() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let placement =
+            "SHARD BY RANGE (id) (VALUES LESS THAN (10) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)";
+        let setup = [
+            "CREATE DATABASE d",
+            &format!("CREATE TABLE d.p (id INT PRIMARY KEY) {placement}"),
+            "CREATE TABLE d.t (id INT PRIMARY KEY, name CHAR(9) UNIQUE, note CHAR(9), CHECK (id > 0), \
+         FOREIGN KEY (id) REFERENCES d.p (id)) SHARD BY RANGE (id) COLOCATE (p)",
+            "INSERT INTO d.p VALUES (1), (2), (3), (50)",
+            "INSERT INTO d.t VALUES (50, 'taken', '')",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let mut other = cluster.shards[1].connect().await?;
+        let rows = "INSERT INTO d.t VALUES (1, 'new', ''), (2, NULL, 'too long'), (3, 'late', ''), (4, NULL, '')";
+        sql::run(&mut other, &["SET foreign_key_checks = 0", rows]).await?;
+        run(&api, 2, "inspect data repair").await?;
+        sql::run(&mut other, &["DELETE FROM d.t WHERE id < 10"]).await?;
+        run(&api, 0, "inspect data repair").await?;
+
+        let later = [
+            "UPDATE d.t SET name = 'LATE'",
+            "ALTER TABLE d.t MODIFY note CHAR(3)",
+            "RENAME TABLE d.t TO d.u",
+        ];
+        sql::run(&mut client, &later).await?;
+        load(&cluster, &api, "misplaced-rows.sql").await?;
+        let report = run(&api, 2, "inspect data repair").await?;
+        ensure!(report.contains("has no parent") && report.contains("does not fit"), "{report}");
+        ensure!(
+            sql::value(&mut client, "SELECT GROUP_CONCAT(id ORDER BY id) FROM d.u").await?
+                == "1,4,50"
+        );
+        ensure!(sql::value(&mut client, "SELECT id FROM d.u WHERE name = 'new'").await? == "1");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reshard_rolls_back_onto_a_disk_from_before_the_first_move() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1",
+            "INSERT INTO d.t VALUES (1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        cluster.shards[0].take_image()?;
+        sql::run(&mut client, &["ALTER TABLE d.t SINGLE ON s2 ASYNC"]).await?;
+        let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
+        wait::until("the cutover", HANG, async || {
+            ensure!(run(&api, 0, "job list").await?.contains("watching"));
+            Ok(())
+        })
+        .await?;
+        run(&api, 0, &format!("rebalance pause {job}")).await?;
+        sql::run(&mut client, &["INSERT INTO d.t VALUES (2)"]).await?;
+        wait_until_recorded(&cluster, 0).await?;
+        cluster.shards[0].restore_image().await?;
+        cluster.shards[0].restart().await?;
+        run(&api, 0, "shard switchover s1 --force --yes").await?;
+        run(&api, 0, &format!("rebalance rollback {job} --yes")).await?;
+        run(&api, 0, "inspect data repair").await?;
+        ensure!(
+            sql::value(&mut cluster.shards[0].connect().await?, "SELECT SUM(id) FROM d.t").await?
+                == "3"
+        );
+        Ok(())
+    }
 }

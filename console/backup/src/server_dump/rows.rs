@@ -1,7 +1,7 @@
 //! Streams the rows of one table as INSERT statements, in bounded memory.
 
 use super::{
-    schema::{Rows, Table},
+    schema::{Rows, Table, create_staging_table},
     sink::Sink,
     source::{Source, texts},
     zone_rules::fingerprint_sql,
@@ -16,7 +16,7 @@ use shardline_codec::{
     virtual_index::zone_dependent_indexes,
 };
 use shardline_model::{
-    sql::{quote_identifier, quote_qualified},
+    sql::{quote_identifier, quote_qualified, quote_string},
     swap::INTERNAL_DATABASE,
 };
 use shardline_replicate::verify::virtual_index::{IndexZone, candidate_zones, find_zone};
@@ -64,10 +64,12 @@ pub(super) async fn dump_table(
     let (target, create) = match &table.rows {
         Rows::Matching { staging_table: Some(name), .. } => {
             let target = quote_qualified(INTERNAL_DATABASE, name);
-            let create = format!("CREATE TABLE IF NOT EXISTS {target} LIKE {}", schema.qualified());
-            (target, Some(create))
+            // This tells a reader whose rows follow.
+            let mut create = vec![format!("DO {}", quote_string(&schema.qualified()))];
+            create.extend(create_staging_table(&schema, &target, control.connection.family()));
+            (target, create)
         }
-        _ => (schema.qualified(), None),
+        _ => (schema.qualified(), Vec::new()),
     };
     let mut writer = RowWriter {
         verb,
@@ -211,8 +213,8 @@ struct RowWriter<'a, S> {
     verb: &'static str,
     /// The quoted name of the table that gets the rows.
     target: String,
-    /// The statement that creates it before the first row.
-    create: Option<String>,
+    /// The statements that create it before the first row.
+    create: Vec<String>,
     schema: &'a TableSchema,
     zones: Option<ZoneFinder>,
     /// The session of `zones`.
@@ -262,8 +264,10 @@ impl<S: Sink> RowWriter<'_, S> {
     }
 
     async fn write(&mut self, mut rows: Vec<Literals>) -> Result<(), OperationError> {
-        if let Some(create) = self.create.take_if(|_| !rows.is_empty()) {
-            self.sink.execute(create.as_bytes()).await?;
+        if !rows.is_empty() {
+            for statement in std::mem::take(&mut self.create) {
+                self.sink.execute(statement.as_bytes()).await?;
+            }
         }
         let Some(finder) = &mut self.zones else { return self.insert(&rows).await };
         let zones = finder.localize(&mut self.control.connection, &mut rows).await;

@@ -50,6 +50,23 @@ fn defer_indexes(table: &TableSchema) -> (String, Vec<String>) {
     ShownTable::parse(&table.create).defer_fulltext_indexes(&table.qualified())
 }
 
+fn with_required_mode(create: String, family: Family) -> Vec<String> {
+    let [before, after] = crate::logical::session::SIGNED_MODE.map(str::to_owned);
+    if family == Family::Mariadb && ShownTable::parse(&create).subtracts_unsigned() {
+        vec![before, create, after]
+    } else {
+        vec![create]
+    }
+}
+
+/// The statements that create `name` with the columns of `table`, which may change before they run.
+pub(super) fn create_staging_table(table: &TableSchema, name: &str, family: Family) -> Vec<String> {
+    let create = without_inherited_collations(&defer_indexes(table).0);
+    let create = ShownTable::parse(&create).without(|it| it.is_foreign_key() || it.is_check());
+    let definition = ShownTable::parse(&create).without_name_and_counter();
+    with_required_mode(format!("CREATE TABLE IF NOT EXISTS {name} {definition}"), family)
+}
+
 impl Schema {
     pub(super) async fn read(
         source: &mut Source,
@@ -111,12 +128,8 @@ impl Schema {
                 let shown = ShownTable::parse(&create);
                 create = shown.without(|it| shown.line(it) == key.line);
             }
-            let mode = (family == Family::Mariadb
-                && ShownTable::parse(&create).subtracts_unsigned())
-            .then_some(crate::logical::session::SIGNED_MODE);
-            statements.extend(mode.map(|[before, _]| before.to_owned()));
-            statements.extend([format!("USE {}", quote_identifier(&table.database)), create]);
-            statements.extend(mode.map(|[_, after]| after.to_owned()));
+            statements.push(format!("USE {}", quote_identifier(&table.database)));
+            statements.extend(with_required_mode(create, family));
         }
         statements.extend(deferred.iter().flat_map(|key| key.statements()));
         statements

@@ -93,7 +93,8 @@ async fn prepare_repair(
     readers: &mut Connections<'_>,
     comparison: &Comparison,
 ) -> Result<(), OperationError> {
-    let inserted = (comparison.repair == Some(Repair::InsertRow)).then_some(&comparison.target);
+    let inserted =
+        matches!(comparison.repair, Some(Repair::InsertRow { .. })).then_some(&comparison.target);
     let Some(side) = comparison.erased_side().or(inserted) else { return Ok(()) };
     for shard in &side.shards {
         let definition =
@@ -165,8 +166,10 @@ impl Batch<'_> {
     async fn has_match(&mut self, row: &SourceRow) -> Result<bool, OperationError> {
         let comparison = self.comparison;
         // A misplaced row still needs its entry, but what is inserted counts only on its owner.
-        let needs_owner =
-            matches!(comparison.repair, Some(Repair::InsertEntry { .. } | Repair::InsertRow));
+        let needs_owner = matches!(
+            comparison.repair,
+            Some(Repair::InsertEntry { .. } | Repair::InsertRow { .. })
+        );
         for shard in &comparison.target.shards {
             if (!needs_owner || row.route == Some(*shard))
                 && !self.lock(*shard, &comparison.select_match(row, 0)).await?.is_empty()
@@ -235,11 +238,23 @@ impl Batch<'_> {
                 };
                 return Ok(Outcome::Inconsistent(format!("{finding}, which {advice}")));
             }
-            Some(Repair::InsertRow) => {
+            Some(Repair::InsertRow { unique }) => {
                 if self.has_key(&condition).await? {
                     return Ok(Outcome::Inconsistent(format!(
                         "{name}: the table has other values, and keeps them"
                     )));
+                }
+                for key in unique {
+                    let values = self
+                        .lock(shard, &format!("SELECT {} {from}", list(key, Value::literal)))
+                        .await?;
+                    if values.iter().all(|it| it != "NULL")
+                        && self.has_key(&equal(key, &values)).await?
+                    {
+                        return Ok(Outcome::Inconsistent(format!(
+                            "{finding}, which violates a unique key"
+                        )));
+                    }
                 }
                 self.source().await?.statements("INSERT IGNORE", &target.table, &condition).await?
             }
@@ -285,7 +300,9 @@ impl Batch<'_> {
             self.locks.query(to, "ROLLBACK TO unrepaired").await?;
         }
         let cause = match comparison.repair {
-            Some(Repair::InsertRow) => "which violates a unique key or does not fit its definition",
+            Some(Repair::InsertRow { .. }) => {
+                "which violates a unique key or does not fit its definition"
+            }
             _ => "and cannot be copied exactly",
         };
         Ok(Outcome::Inconsistent(format!("{finding}, {cause}")))

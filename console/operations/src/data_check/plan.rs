@@ -78,8 +78,9 @@ pub(super) enum Repair {
     DeleteCopy,
     /// The source replaces the row of an outdated broadcast copy.
     ReplaceCopy,
-    /// The source is a saved row, and is inserted unless the table has its key.
-    InsertRow,
+    /// The source is a saved row, and is inserted unless the table has its key, or its values of one of the
+    /// `unique` global indexes.
+    InsertRow { unique: Vec<Vec<Value>> },
     /// The source is a misplaced row. It is deleted if its owner has the same `digest` for its key, or
     /// has the key and is `chosen`.
     DeleteDuplicate { digest: Value, chosen: Option<ShardId> },
@@ -109,7 +110,7 @@ impl Comparison {
         match self.repair.as_ref()? {
             Repair::DeleteCopy | Repair::DeleteDuplicate { .. } => Some(&self.source),
             Repair::ReplaceCopy => Some(&self.target),
-            Repair::DeleteEntry | Repair::InsertEntry { .. } | Repair::InsertRow => None,
+            Repair::DeleteEntry | Repair::InsertEntry { .. } | Repair::InsertRow { .. } => None,
         }
     }
 }
@@ -133,7 +134,12 @@ impl Subject {
             }
             for key in table.foreign_keys() {
                 let Some(parent) = catalog.parent_of(key) else { continue };
-                if parent.kind == TableKind::Broadcast || !key.is_colocated(table, parent) {
+                // A restored row bypasses the server's own check.
+                let is_restored = authority.loaded.iter().any(|it| it.0 == table.id);
+                if is_restored
+                    || parent.kind == TableKind::Broadcast
+                    || !key.is_colocated(table, parent)
+                {
                     let subject = Self::ForeignKey(table.id, key.name.clone());
                     all.insert(subject, format!("foreign key {} of {name}", key.name));
                 }
@@ -333,6 +339,11 @@ impl Planner<'_> {
         let key = row_key(table)?;
         let side = self.side(table, [key.clone(), vec![row_digest(table)]].concat())?;
         let staging = quote_qualified(INTERNAL_DATABASE, &staging_table(table.id));
+        let unique = self.catalog.global_indexes_of(table.id).filter(|it| it.unique).map(|index| {
+            let parts = index.entry(table, "")?.into_iter().take(index.columns.len());
+            Some(parts.map(|(column, sql)| Value { sql, ..Value::of(&column) }).collect())
+        });
+        let unique: Vec<_> = unique.collect::<Option<_>>()?;
         let compare = |shards, route| Comparison {
             source: Side { table: staging.clone(), shards: [shard].into(), ..side.clone() },
             target: Side { shards, ..side.clone() },
@@ -341,7 +352,7 @@ impl Planner<'_> {
             shown: key.clone(),
             route: Some(route),
             problem: "the table lacks the saved row".to_owned(),
-            repair: Some(Repair::InsertRow),
+            repair: Some(Repair::InsertRow { unique: unique.clone() }),
         };
         Some(if table.kind == TableKind::Broadcast {
             self.copies().into_iter().map(|it| compare([it].into(), it.0.to_string())).collect()

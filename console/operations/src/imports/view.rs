@@ -116,6 +116,15 @@ pub(super) fn state_text(state: State) -> &'static str {
     }
 }
 
+/// Why the old server can no longer follow the cluster, if it cannot.
+pub(super) fn rollback_obstacle(job: &Job, catalog: &Catalog) -> Option<String> {
+    (job.state == State::CutOver && crate::accepted_loss::binlog_obstacle(catalog).is_some()).then(|| {
+        "the old server gets no more changes, because a shard has lost commits; copy the lost rows from it, \
+         and finish the import"
+            .to_owned()
+    })
+}
+
 impl ImportView {
     pub(super) fn of(job: &Job, catalog: &Catalog) -> Self {
         let (Job { settings, copy, .. }, pending) = (job, job.pending(catalog));
@@ -141,7 +150,7 @@ impl ImportView {
             lag_s: job.lag_s,
             pending: pending.map(|(_, request)| request.name().to_owned()),
             failure: job.answered.1.clone().filter(|_| pending.is_none()),
-            problem: job.problem.clone(),
+            problem: rollback_obstacle(job, catalog).or_else(|| job.problem.clone()),
             pause_ms: job.switch.pause_ms,
             made_read_only: job.switch.made_read_only,
             verification: job.verification.clone(),
