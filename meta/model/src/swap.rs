@@ -43,7 +43,11 @@ impl SwapStep {
 
     /// The session settings of a swap.
     pub fn settings() -> Self {
-        Self::new("SET NAMES utf8mb4, sql_mode = '', foreign_key_checks = 0, lock_wait_timeout = 5")
+        // A step that copies the table must keep invalid dates and an id of 0.
+        Self::new(
+            "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', \
+             foreign_key_checks = 0, lock_wait_timeout = 5",
+        )
     }
 }
 

@@ -60,14 +60,20 @@ pub(crate) async fn correct_on_shard(
     table: &TableName,
     shown: String,
 ) -> Result<String, Failure> {
-    Box::pin(correct(&mut ShardReader { shared, shard, connection: None }, table, shown)).await
+    Box::pin(correct(&mut ShardReader::new(shared, shard), table, shown)).await
 }
 
 /// A control connection that is opened on first use.
-struct ShardReader<'a> {
+pub(crate) struct ShardReader<'a> {
     shared: &'a Shared,
     shard: ShardId,
     connection: Option<ControlConnection>,
+}
+
+impl<'a> ShardReader<'a> {
+    pub(crate) fn new(shared: &'a Shared, shard: ShardId) -> Self {
+        Self { shared, shard, connection: None }
+    }
 }
 
 impl Query for ShardReader<'_> {
@@ -85,7 +91,8 @@ impl Query for ShardReader<'_> {
             Some(open) => open,
             None => self.shared.distributed.control.connection(self.shard).await.map_err(failed)?,
         };
-        let result = self.connection.insert(connection).query(&String::from_utf8_lossy(sql)).await;
+        let (connection, sql) = (self.connection.insert(connection), String::from_utf8_lossy(sql));
+        let result = self.shared.distributed.control.long_query(self.shard, connection, &sql).await;
         Ok(result.map_err(failed)?.rows)
     }
 }

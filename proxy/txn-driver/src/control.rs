@@ -21,6 +21,10 @@ const CONNECTIONS_MAX: usize = 32;
 const IDLE_MAX: usize = 8;
 /// Timeout for getting a connection, and for one statement or packet.
 pub(crate) const CONTROL_TIMEOUT: Duration = Duration::from_secs(4);
+/// Interval between checks that the server is still running a packet.
+const PROBE_PERIOD: Duration = Duration::from_secs(2);
+/// A connection is lost when this many checks in a row fail.
+const PROBES_FAILED_MAX: u32 = 2;
 /// Result limits for control queries.
 const LIMITS: TextLimits = TextLimits { rows_max: 100_000, bytes_max: 64 << 20 };
 
@@ -178,6 +182,38 @@ impl Control {
             Ok(_) => Ok(()),
             Err(error) if error.number() == Some(NO_SUCH_THREAD) => Ok(()),
             Err(error) => Err(error),
+        }
+    }
+
+    /// Completes once a connection's statement has not been seen running for some time.
+    pub(crate) async fn statement_lost(&self, shard: ShardId, thread: u32) -> ControlError {
+        let mut failed = 0;
+        while failed < PROBES_FAILED_MAX {
+            tokio::time::sleep(PROBE_PERIOD).await;
+            let sql = format!(
+                "SELECT 1 FROM information_schema.processlist WHERE id = {thread} AND command = 'Query'"
+            );
+            let is_running = self.query(shard, &sql).await.is_ok_and(|it| !it.rows.is_empty());
+            failed = if is_running { 0 } else { failed + 1 };
+        }
+        ControlError::Lost("the server neither responds to the statement nor runs it".to_owned())
+    }
+
+    /// Runs a statement on a connection to `shard`, for as long as the server works on it.
+    pub async fn long_query(
+        &self,
+        shard: ShardId,
+        on: &mut ControlConnection,
+        sql: &str,
+    ) -> Result<TextResult, ControlError> {
+        let lost = Box::pin(self.statement_lost(shard, on.thread_id()));
+        tokio::select! {
+            biased;
+            rows = on.connection.query_rows(sql.as_bytes(), LIMITS) => on.done(Ok(rows)),
+            error = lost => {
+                on.connection.poison();
+                Err(error)
+            }
         }
     }
 }

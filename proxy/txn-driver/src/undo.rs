@@ -34,10 +34,6 @@ use std::{
 
 /// Maximum bytes of a long value that one statement sends.
 const PIECE_BYTES: usize = 4 << 20;
-/// Interval between checks that the server is still running a packet.
-const PROBE_PERIOD: Duration = Duration::from_secs(2);
-/// A connection is lost when this many checks in a row fail.
-const PROBES_FAILED_MAX: u32 = 2;
 /// Maximum bytes of statements per packet, unless a single statement is larger.
 const PACKET_BYTES: usize = 1 << 20;
 /// How long a packet runs before its blockers are looked up.
@@ -373,18 +369,7 @@ pub(super) async fn run_while_alive(
     packet: &Packet,
 ) -> Result<PacketResponse, ControlError> {
     let thread = connection.thread_id();
-    let lost = async {
-        let mut failed = 0;
-        while failed < PROBES_FAILED_MAX {
-            tokio::time::sleep(PROBE_PERIOD).await;
-            let sql = format!(
-                "SELECT 1 FROM information_schema.processlist WHERE id = {thread} AND command = 'Query'"
-            );
-            let is_running = control.query(shard, &sql).await.is_ok_and(|it| !it.rows.is_empty());
-            failed = if is_running { 0 } else { failed + 1 };
-        }
-        ControlError::Lost("the server neither responds to the undo nor runs it".to_owned())
-    };
+    let lost = control.statement_lost(shard, thread);
     connection.run_until(packet, lost).await
 }
 

@@ -103,6 +103,8 @@ pub struct ZoneFinder {
     compute: String,
     /// The condition that the computed values equal the stored ones.
     matches: String,
+    /// The part of it that concerns only the generated columns.
+    equal: String,
     /// The index in a row and the quoted name of each writable `TIMESTAMP` column.
     timestamps: Vec<(usize, String)>,
     /// The settings to try. Those that have matched come first.
@@ -241,6 +243,7 @@ impl ZoneFinder {
         let mut names = vec![PROBE_KEY.to_owned()];
         let mut inserted = Vec::new();
         let mut conditions = vec!["TRUE".to_owned()];
+        let mut equal = conditions.clone();
         let mut timestamps = Vec::new();
         for (at, column) in table.stored_columns().enumerate().filter(|(_, it)| is_needed(it)) {
             let name = quote_identifier(&column.name);
@@ -248,7 +251,7 @@ impl ZoneFinder {
             if column.generated == Generated::Stored {
                 let stored = format!("_shardline_stored_{at}");
                 columns.push(format!("{name} AS {stored}"));
-                conditions.push(format!("{name} <=> {stored}"));
+                equal.push(format!("{name} <=> {stored}"));
                 names.push(stored);
                 continue;
             }
@@ -269,10 +272,11 @@ impl ZoneFinder {
 
         let create = create_probe(&probe, &columns.join(", "), &table.qualified());
         let finder = Self {
-            insert: format!("INSERT INTO {probe} ({}) VALUES ", names.join(", ")),
+            insert: format!("INSERT INTO {probe} ({})", names.join(", ")),
             inserted,
             compute: format!("UPDATE IGNORE {probe} SET {}", assignments.join(", ")),
-            matches: conditions.join(" AND "),
+            equal: equal.join(" AND "),
+            matches: [equal, conditions].concat().join(" AND "),
             timestamps,
             zones: vec![RowSettings::default()],
             preferred: 0,
@@ -347,7 +351,7 @@ impl ZoneFinder {
     }
 
     fn insert_statement(&self, rows: &[Vec<Vec<u8>>]) -> Vec<u8> {
-        let mut sql = self.insert.clone().into_bytes();
+        let mut sql = format!("{} VALUES ", self.insert).into_bytes();
         for (number, row) in rows.iter().enumerate() {
             sql.extend_from_slice(format!("({number}").as_bytes());
             for at in &self.inserted {
@@ -358,6 +362,64 @@ impl ZoneFinder {
         }
         sql.pop();
         sql
+    }
+}
+
+/// A temporary copy of a table's stored generated values, with the columns that they read.
+#[derive(Debug)]
+pub struct StoredValues {
+    finder: ZoneFinder,
+    /// The numbers of the rows that have differed. They rule out most settings without a scan.
+    differing: String,
+}
+
+impl StoredValues {
+    /// Copies up to `rows` rows, in a session as for [`ZoneFinder::open`]. `None` if no value depends on the session.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn read<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+        rows: usize,
+    ) -> Result<Option<Self>, Q::Error> {
+        if !depends_on_time_zone(table) && !depends_on_variables(table) {
+            return Ok(None);
+        }
+        let finder = ZoneFinder::create(server, table).await?;
+        let stored = Vec::from_iter(table.stored_columns().map(|it| quote_identifier(&it.name)));
+        let columns: String =
+            finder.inserted.iter().map(|at| format!(", {}", stored[*at])).collect();
+        let fill = format!(
+            "{} SELECT @shardline_row := @shardline_row + 1{columns} FROM {} LIMIT {rows}",
+            finder.insert,
+            table.qualified()
+        );
+        // A higher level would lock the rows.
+        for sql in
+            ["SET @shardline_row = 0", "SET TRANSACTION ISOLATION LEVEL READ COMMITTED", &fill]
+        {
+            server.query(sql.as_bytes()).await?;
+        }
+        Ok(Some(Self { finder, differing: "0".to_owned() }))
+    }
+
+    /// Whether the session's settings compute all of them again.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn are_reproduced<Q: Query>(&mut self, server: &mut Q) -> Result<bool, Q::Error> {
+        let ZoneFinder { probe, compute, equal, .. } = &self.finder;
+        for rows in [format!("{PROBE_KEY} IN ({})", self.differing), format!("{PROBE_KEY} > 0")] {
+            server.query(format!("{compute} WHERE {rows}").as_bytes()).await?;
+            let select =
+                format!("SELECT {PROBE_KEY} FROM {probe} WHERE {rows} AND NOT ({equal}) LIMIT 1");
+            if let Some(row) = server.query(select.as_bytes()).await?.first() {
+                self.differing += &format!(",{}", text(row, 0));
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -24,7 +24,8 @@ fn query(table: &Table, rows: u64) -> String {
     format!("SELECT 1 FROM {} LIMIT {rows}, 1", full_name(&name_of(table)))
 }
 
-fn owners(catalog: &Catalog, table: &Table) -> Vec<ShardId> {
+/// The shards that may have rows of the table.
+pub(crate) fn owners(catalog: &Catalog, table: &Table) -> Vec<ShardId> {
     match table.kind {
         TableKind::Single { shard } => vec![shard],
         TableKind::Sharded(_) | TableKind::Broadcast => open_shards(catalog),

@@ -96,7 +96,9 @@ pub(super) async fn run(
         } else {
             ""
         };
-        match connection.query(&format!("{lenient}{}", step.sql)).await {
+        // MySQL copies a table to add a CHECK constraint.
+        let sql = format!("{lenient}{}", step.sql);
+        match shared.distributed.control.long_query(shard, &mut connection, &sql).await {
             Err(error) if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
             done => drop(done.map_err(failure)?),
         }

@@ -7,6 +7,7 @@ mod implicit_indexes;
 mod online;
 mod prepare;
 mod reattachment;
+mod rebuild_zone;
 pub(crate) mod recycle;
 mod replay_safety;
 mod row_order;

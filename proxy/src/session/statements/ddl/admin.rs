@@ -125,7 +125,7 @@ pub(crate) async fn start_reshard(
     if let TableSharding::Sharded { columns, .. } = &declared {
         shardline_ddl::sharding::check_key(columns, &definition_text(shared, table).await?.1)?;
     }
-    super::reshard_keys::prepare(shared, table, &declared).await?;
+    super::reshard_keys::prepare(shared, table, &declared, None).await?;
     loop {
         let at_rest = shared.schema_changes.at_rest.read().await;
         let catalog = shared.meta.catalog();

@@ -96,8 +96,13 @@ impl Session {
                 }
                 PreparedDdl::RowId(table) => {
                     drop(catalog);
-                    Box::pin(reshard_keys::add_row_id(&self.exec.shared, &name_of(&table), &table))
-                        .await?;
+                    Box::pin(reshard_keys::add_row_id(
+                        &self.exec.shared,
+                        &name_of(&table),
+                        &table,
+                        self.exec.state.variable("time_zone"),
+                    ))
+                    .await?;
                     continue;
                 }
                 PreparedDdl::Widen(tables) => {
@@ -363,7 +368,12 @@ impl Session {
     ) -> Result<(), Failure> {
         let shared = self.exec.shared.clone();
         let declared = reshard::validate(&mut self.exec, wanted).await?;
-        let prepared = reshard_keys::prepare(&shared, wanted.table, &declared);
+        let prepared = reshard_keys::prepare(
+            &shared,
+            wanted.table,
+            &declared,
+            self.exec.state.variable("time_zone"),
+        );
         Box::pin(prepared).await?;
         let (at_rest, catalog) = self.exec.begin_schema_change(&shared).await?;
         let check = catalog.check_table_not_moving(&wanted.table.database, &wanted.table.table);

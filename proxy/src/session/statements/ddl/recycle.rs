@@ -1,18 +1,19 @@
 //! The recycle bin's side of DROP TABLE and TRUNCATE, and the restore of a table from it.
 
-use super::{admin, online::has_rows, prepare::first_shard, reattachment};
+use super::{admin, online::has_rows, prepare::first_shard, reattachment, rebuild_zone::Rebuild};
 use crate::{
     cluster::{
         context::Shared,
         exact_definition,
         schema::{full_name, name_of},
-        schema_change::ShardDefinitions,
+        schema_change::{ShardDefinitions, row_probe::owners},
     },
     error::{SqlError, failure::Failure},
     execute::Executor,
     session::pipeline::row_by_row::checks_foreign_keys,
 };
 use shardline_backend::state::{Names, SessionState};
+use shardline_codec::generated::set_time_zone;
 use shardline_ddl::{
     recycle::{self, StoredTable},
     spec::{self, SchemaChangeSpec},
@@ -22,9 +23,10 @@ use shardline_model::{
     change::Change,
     id::ShardId,
     schema::ApplyDetection,
-    swap::Attachments,
+    swap::{Attachments, INTERNAL_DATABASE, SwapStep},
 };
-use shardline_router::utf8_literal;
+use shardline_replicate::verify::virtual_index::SAMPLE_ROWS;
+use shardline_router::{plan::TableName, utf8_literal};
 use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::ControlError;
 use std::sync::Arc;
@@ -38,6 +40,23 @@ const UNKNOWN_ERROR: u16 = 1105;
 
 fn unreachable(catalog: &Catalog, shard: ShardId, error: &ControlError) -> SqlError {
     SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
+}
+
+/// MySQL rebuilds a table to attach its CHECK constraints. If that depends on the session, this returns the
+/// conditions that do.
+fn checks_of_rebuild(
+    table: &Table,
+    definition: &str,
+    attachments: &Attachments,
+) -> Option<Vec<String>> {
+    let lines = attachments.own.iter().filter(|it| it.drop.starts_with("DROP CHECK"));
+    let lines = Vec::from_iter(lines.map(|it| it.line.as_str()));
+    let whole = ShownTable::parse(definition).with_added(&lines);
+    let checks = Vec::from_iter(
+        ShownTable::parse(&whole).zone_dependent_checks().iter().map(|it| it.condition.to_owned()),
+    );
+    let computes = table.depends_on_session() || table.generated_columns().next().is_some();
+    (!lines.is_empty() && (computes || !checks.is_empty())).then_some(checks)
 }
 
 /// Makes a DROP TABLE or TRUNCATE keep the rows, if the table has any.
@@ -95,7 +114,27 @@ pub(super) async fn keep_rows(
             stored.definition,
         )
         .await?;
+        let checks = checks_of_rebuild(table, &stored.definition, &stored.attachments);
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
+        // Only the undo of a failed statement needs the zone, so a sample must do.
+        if let Some((checks, swap)) = checks.zip(wanted.swap.as_mut()) {
+            let preferred = exec.state.variable("time_zone").map(|it| it.plain_text().into_owned());
+            let rebuild = Rebuild {
+                table: name_of(table),
+                shards: owners(catalog, table),
+                checks,
+                preferred,
+                rows: SAMPLE_ROWS,
+            };
+            match rebuild.find_zone(&exec.shared).await {
+                Ok(Some(zone)) => swap.back.insert(0, SwapStep::new(set_time_zone(&zone))),
+                found => tracing::warn!(
+                    table = table.name,
+                    ?found,
+                    "if this statement fails, its undo may change generated columns"
+                ),
+            }
+        }
     }
     Ok(())
 }
@@ -116,6 +155,24 @@ pub(crate) async fn undrop(shared: &Arc<Shared>, id: u64, name: &str) -> Result<
         if !found.map_err(|error| unreachable(&catalog, *shard, &error))?.rows.is_empty() {
             return Err(SqlError::table_exists(name));
         }
+    }
+    let checks = checks_of_rebuild(&entry.table, &entry.definition, &entry.attachments);
+    if let Some((checks, swap)) =
+        checks.filter(|_| name == entry.table.name).zip(wanted.swap.as_mut())
+    {
+        let table =
+            TableName { database: INTERNAL_DATABASE.to_owned(), table: entry.stored_as.clone() };
+        let mut shards = owners(&catalog, &entry.table);
+        shards.retain(|it| entry.shards.contains(it));
+        let rebuild = Rebuild { table, shards, checks, preferred: None, rows: usize::MAX };
+        let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
+            SqlError::not_supported(
+                "adding the table's CHECK constraints would fail or change its generated columns, which depend on \
+                 the settings of the sessions that wrote its rows",
+                "restore it under another name, without its constraints",
+            )
+        })?;
+        swap.forward.insert(0, SwapStep::new(set_time_zone(&zone)));
     }
     let state = SessionState::new(Names::utf8mb4(), None);
     let mut created = Vec::new();

@@ -5,17 +5,18 @@ use super::{
     admin::{self, definition_text},
     change::SchemaChangeSpec,
     global_index, prepare,
+    rebuild_zone::Rebuild,
 };
 use crate::{
     cluster::{
         context::Shared,
         schema::{self, full_name},
-        schema_change::row_probe::has_more_rows,
+        schema_change::row_probe::{has_more_rows, owners},
     },
     error::SqlError,
     session::statements::trigger,
 };
-use shardline_backend::state::{Names, SessionState};
+use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_ddl::{row_id, unique};
 use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind, UniqueKey},
@@ -24,7 +25,7 @@ use shardline_model::{
     global_index::GlobalIndex,
     id::TableId,
     schema::ApplyDetection,
-    sql::quote_identifier,
+    sql::{quote_identifier, quote_string},
     table_definition::TableSharding,
 };
 use shardline_router::plan::TableName;
@@ -53,13 +54,14 @@ pub(super) async fn prepare(
     shared: &Arc<Shared>,
     name: &TableName,
     declared: &TableSharding,
+    client_zone: Option<&SqlLiteral>,
 ) -> Result<(), SqlError> {
     if !shared.meta.catalog().has_all_details() {
         return Ok(());
     }
     let (table, text) = definition_text(shared, name).await?;
     if row_id::is_needed(&text) && table.kind != TableKind::Broadcast {
-        add_row_id(shared, name, &table).await?;
+        add_row_id(shared, name, &table, client_zone).await?;
     }
     let TableSharding::Sharded { columns, .. } = declared else { return Ok(()) };
     let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
@@ -93,11 +95,52 @@ fn altered(table: &Table, clauses: &str, undo: &str) -> SchemaChangeSpec {
     }
 }
 
+/// The session in which a rebuild keeps the table's generated values and satisfies its constraints.
+async fn rebuild_state(
+    shared: &Shared,
+    name: &TableName,
+    client_zone: Option<&SqlLiteral>,
+) -> Result<SessionState, SqlError> {
+    let mut state = SessionState::new(Names::utf8mb4(), None);
+    let mut set = |name, value: &str| {
+        let value = SqlLiteral::from_trusted(&quote_string(value));
+        state.set_variable(name, value).map_err(|error| SqlError::internal(error.to_string()))
+    };
+    set("sql_mode", "STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO")?;
+    let (table, text) = definition_text(shared, name).await?;
+    let checks = Vec::from_iter(
+        ShownTable::parse(&text).zone_dependent_checks().iter().map(|it| it.condition.to_owned()),
+    );
+    if checks.is_empty()
+        && !table.depends_on_session()
+        && table.generated_columns().next().is_none()
+    {
+        return Ok(state);
+    }
+    let shards = owners(&shared.meta.catalog(), &table);
+    let preferred = client_zone.map(|it| it.plain_text().into_owned());
+    let rebuild = Rebuild { table: name.clone(), shards, checks, preferred, rows: usize::MAX };
+    let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
+        SqlError::not_supported(
+            format!(
+                "table '{}' needs a primary key, but its generated columns or CHECK constraints depend on the \
+                 settings of the sessions that wrote its rows",
+                name.table
+            ),
+            "add a primary key yourself, which computes those columns again",
+        )
+    })?;
+    set("time_zone", &zone)?;
+    Ok(state)
+}
+
 pub(super) async fn add_row_id(
     shared: &Arc<Shared>,
     name: &TableName,
     table: &Table,
+    client_zone: Option<&SqlLiteral>,
 ) -> Result<(), SqlError> {
+    let state = rebuild_state(shared, name, client_zone).await?;
     let mut table = table.clone();
     if !table.has_row_id() {
         let shard = prepare::first_shard(&shared.meta.catalog())?;
@@ -141,7 +184,7 @@ pub(super) async fn add_row_id(
             ),
             format!("ALTER TABLE {full} MODIFY {}", row_id::column()),
         ];
-        make(shared, wanted).await?;
+        admin::make(shared, &state, wanted, |_| false).await?;
     }
     table
         .unique_keys
@@ -153,7 +196,7 @@ pub(super) async fn add_row_id(
         add += &format!(", DROP KEY {ROW_ID}");
         undo += &format!(", ADD {}", index.line);
     }
-    make(shared, altered(&table, &add, &undo)).await
+    admin::make(shared, &state, altered(&table, &add, &undo), |_| false).await
 }
 
 /// Builds a global index for a unique key online, then makes the shards' own index a plain one.

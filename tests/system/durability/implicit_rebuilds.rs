@@ -1,0 +1,119 @@
+//! A rebuild that no client has asked for keeps generated values.
+
+mod slow {
+    use crate::operations::ends_with;
+    use anyhow::{Result, ensure};
+    use mysql_async::Conn;
+    use shardline_tests::{UpCluster, server::is_mysql, sql};
+
+    const ZONE: &str = "SET time_zone = '+09:00'";
+
+    async fn start() -> Result<(UpCluster, Conn)> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &[ZONE, "CREATE DATABASE d", "USE d"]).await?;
+        Ok((cluster, client))
+    }
+
+    /// The table `mixed` gets another row from another zone.
+    async fn fill(client: &mut Conn, table: &str, rest: &str) -> Result<()> {
+        let insert = |id| format!("INSERT INTO {table} (id, ts) VALUES ({id}, '2020-01-02 01:00')");
+        let create = format!(
+            "CREATE TABLE {table} (id INT NOT NULL, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) {rest}"
+        );
+        sql::run(client, &[create, insert(1), insert(2), insert(3)]).await?;
+        if table == "mixed" {
+            sql::run(
+                client,
+                &[
+                    "SET time_zone = '+00:00'",
+                    "INSERT INTO mixed (id, ts) VALUES (4, '2020-01-01 16:00')",
+                    ZONE,
+                ],
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn require_days(client: &mut Conn, table: &str) -> Result<()> {
+        let found =
+            sql::value(client, &format!("SELECT COUNT(*) FROM {table} WHERE day = '2020-01-02'"))
+                .await?;
+        ensure!(found == "3", "{table}: {found}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_undrop_keeps_them() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        let lenient = [
+            "SET sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'",
+            "CREATE TABLE odd (id INT AUTO_INCREMENT PRIMARY KEY, day DATE, n INT, CHECK (n > 0))",
+            "INSERT INTO odd VALUES (0, '2020-02-31', 1)",
+            "DROP TABLE odd",
+        ];
+        sql::run(&mut client, &lenient).await?;
+        ends_with(&cluster, 0, &["table", "undrop", "d.odd"]).await?;
+        ensure!(sql::rows(&mut client, "SELECT id, day FROM odd").await? == [["0", "2020-02-31"]]);
+
+        for (table, rest) in [
+            ("a", "STORED, CHECK (id > 0)"),
+            ("b", "VIRTUAL, KEY (day), CHECK (id > 0)"),
+            ("c", "VIRTUAL, CHECK (HOUR(ts) = 1)"),
+            ("mixed", "STORED, CHECK (id > 0)"),
+        ] {
+            fill(&mut client, table, &format!("{rest}, PRIMARY KEY (id)) SHARD BY HASH (id)"))
+                .await?;
+            sql::run(&mut client, &[format!("DROP TABLE {table}")]).await?;
+            let undrop = ["table", "undrop", &format!("d.{table}"), "--as", "other"];
+            if table == "mixed" && is_mysql() {
+                ends_with(&cluster, 5, &undrop[..3]).await?;
+                ends_with(&cluster, 0, &undrop).await?;
+                require_days(&mut client, "other").await?;
+            } else {
+                ends_with(&cluster, 0, &undrop[..3]).await?;
+                require_days(&mut client, table).await?;
+                sql::error_of(
+                    &mut client,
+                    &format!("INSERT INTO {table} (id, ts) VALUES (0, '2020-01-01')"),
+                )
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_undrop_outlasts_the_timeout_of_control_statements() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        let rows = Vec::from_iter((0..600).map(|id| format!("({id})"))).join(",");
+        let setup = [
+            "CREATE TABLE t (id INT PRIMARY KEY, CHECK (LENGTH(SHA2(REPEAT(id, 2000000), 512)) > 0)) SINGLE ON s1",
+            &format!("INSERT INTO t VALUES {rows}"),
+            "DROP TABLE t",
+        ];
+        sql::run(&mut client, &setup).await?;
+        ends_with(&cluster, 0, &["table", "undrop", "d.t"]).await?;
+        ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM t").await? == "600");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reshard_of_a_table_without_a_key_keeps_them() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        for table in ["t", "mixed"] {
+            fill(
+                &mut client,
+                table,
+                "STORED, third DECIMAL(5, 2) AS (id / 3) STORED) SINGLE ON s1",
+            )
+            .await?;
+        }
+        sql::run(&mut cluster.connect().await?, &["ALTER TABLE d.t SHARD BY HASH (id)"]).await?;
+        ensure!(sql::error_of(&mut client, "ALTER TABLE mixed SHARD BY HASH (id)").await? == 1235);
+        require_days(&mut client, "t").await?;
+        require_days(&mut client, "mixed").await
+    }
+}
