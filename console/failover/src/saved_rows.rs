@@ -1,7 +1,7 @@
 //! Saves rows that a move or a repair is about to delete. Once a shard has lost data, no copy is
 //! provably redundant.
 
-use crate::{Supervisor, salvage::write_durably};
+use crate::{Supervisor, record::GroupRecord, salvage::write_durably};
 use shardline_admin::error::OperationError;
 use shardline_backup::server_dump::{RowSelection, write_rows};
 use shardline_local::saved::KEEP_DAYS;
@@ -13,7 +13,8 @@ use shardline_model::{
     sql::quote_identifier,
     supervision::NoteKind,
 };
-use std::sync::atomic::Ordering;
+use shardline_repair::lost_commits;
+use std::{sync::atomic::Ordering, time::Instant};
 
 /// The table in `_shardline` into which a script loads saved rows. Their owner may have changed by then, so
 /// the data repair takes them from there.
@@ -41,9 +42,26 @@ impl Supervisor {
             .shards
             .values()
             .filter(|it| it.id != shard.id && !catalog.is_compute_node(it.id));
-        let servers: Vec<_> = others.map(|other| other.primary.clone()).collect();
-        let what = "the copies of its rows from open moves";
-        self.save_rows(shard, servers, selections, "moved-rows.sql", what).await
+        let (mut intact, mut outdated) = (Vec::new(), Vec::new());
+        for other in others {
+            let is_intact = self.admit_connection(other.id, Instant::now()).await.is_ok()
+                && GroupRecord::of(&self.catalog(), other).problem().is_none()
+                && !lost_commits::marked(&self.catalog()).contains_key(&other.id);
+            if is_intact { &mut intact } else { &mut outdated }.push(other.primary.clone());
+        }
+        // A restore keeps the first version of each row that it gets.
+        let files = [
+            (intact, "moved-rows.sql", "the copies of its rows from open moves"),
+            (
+                outdated,
+                "outdated-rows.sql",
+                "the copies of its rows on other shards that have lost data",
+            ),
+        ];
+        for (servers, file, what) in files.into_iter().filter(|it| !it.0.is_empty()) {
+            self.save_rows(shard, servers, selections.clone(), file, what).await?;
+        }
+        Ok(())
     }
 
     /// Saves rows of a shard before a repair deletes or overwrites them.

@@ -11,6 +11,7 @@ mod sql;
 mod confirm;
 mod definitions;
 mod loaded_rows;
+mod renumbered;
 mod replay;
 mod replica_indexes;
 mod replicas;

@@ -4,6 +4,7 @@ use crate::{Operations, accepted_loss::AcceptedLoss, monitoring::facts::FactDept
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
+use shardline_backup::archive::lifted_constraints::STAND_IN_COMMENT;
 use shardline_base::unix_s;
 use shardline_model::reserved_names::is_staged;
 use shardline_model::{
@@ -12,10 +13,12 @@ use shardline_model::{
     id::ShardId,
     recycle::{RECYCLED_MAX, RecycleBin, RecycleChange, RecyclePolicy, RecycledTable},
     retention_clock::RetentionClock,
+    sql::{quote_identifier, quote_string},
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
 use shardline_repair::lost_commits;
+use shardline_syntax::ddl::ShownTable;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The recycle bin.
@@ -162,6 +165,34 @@ impl Operations {
         Ok(names.map(|it| format!("shard {it} has lost commits, so its rows of this table may be missing or outdated")).collect())
     }
 
+    /// Fails while the table lacks an index that a point-in-time recovery has lifted.
+    async fn require_indexes(&self, entry: &RecycledTable) -> Result<(), OperationError> {
+        let sql = format!(
+            "SELECT index_name FROM information_schema.statistics WHERE table_schema = '{INTERNAL_DATABASE}' \
+             AND table_name = {} AND index_comment LIKE '{STAND_IN_COMMENT}%'",
+            quote_string(&entry.stored_as)
+        );
+        let keys = ShownTable::parse(&entry.definition).keys();
+        for shard in self.control.catalog().shards.values() {
+            let names =
+                self.control.server(&shard.name, &shard.primary).await?.texts(&sql).await?.concat();
+            if let Some(key) = keys
+                .iter()
+                .find(|it| names.contains(&it.name) && !it.line.contains(STAND_IN_COMMENT))
+            {
+                let (alter, name) =
+                    (format!("ALTER TABLE {}", entry.sql_name()), quote_identifier(&key.name));
+                let message =
+                    format!("a recovery lifted the table's index {name} on shard {}", shard.name);
+                return Err(OperationError::precondition("undrop", message).hint(format!(
+                    "run on its primary, in the application's time zone: {alter} DROP INDEX {name}, ADD {}, FORCE",
+                    key.line
+                )));
+            }
+        }
+        Ok(())
+    }
+
     /// Restores a table from the bin.
     ///
     /// # Errors
@@ -173,6 +204,7 @@ impl Operations {
     ) -> Result<Undropped, OperationError> {
         let entry = self.recycled(id)?;
         let notes = self.loss_notes(&entry)?;
+        self.require_indexes(&entry).await?;
         let table = entry.table;
         let (database, name) =
             (table.database.clone(), request.name.unwrap_or_else(|| table.name.clone()));

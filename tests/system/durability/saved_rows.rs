@@ -14,6 +14,19 @@ mod slow {
         Cluster::start(ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() }).await
     }
 
+    /// Returns the id of the latest job.
+    async fn pause_after_cutover(cluster: &Cluster, api: &[OsString]) -> Result<String> {
+        let job = sql::value(&mut cluster.connect(0).await?, "SELECT MAX(id) FROM shardline.jobs")
+            .await?;
+        wait::until("the cutover", HANG, async || {
+            ensure!(run(api, 0, "job list").await?.contains("watching"));
+            Ok(())
+        })
+        .await?;
+        run(api, 0, &format!("rebalance pause {job}")).await?;
+        Ok(job)
+    }
+
     /// Runs every script with this name on s2.
     async fn load(cluster: &Cluster, api: &[OsString], file: &str) -> Result<()> {
         let journal = run(api, 0, "shard journal -o json").await?;
@@ -162,7 +175,7 @@ mod slow {
         ];
         sql::run(&mut client, &setup).await?;
         let mut other = cluster.shards[1].connect().await?;
-        let rows = "INSERT INTO d.t VALUES (1, 'new', ''), (2, NULL, 'too long'), (3, 'late', ''), (4, NULL, '')";
+        let rows = "INSERT INTO d.t VALUES (1, 'new', ''), (2, NULL, 'too long'), (3, 'late', ''), (4, NULL, ''), (5, NULL, 'bad')";
         sql::run(&mut other, &["SET foreign_key_checks = 0", rows]).await?;
         run(&api, 2, "inspect data repair").await?;
         sql::run(&mut other, &["DELETE FROM d.t WHERE id < 10"]).await?;
@@ -170,11 +183,14 @@ mod slow {
 
         let later = [
             "UPDATE d.t SET name = 'LATE'",
-            "ALTER TABLE d.t MODIFY note CHAR(3)",
+            "ALTER TABLE d.t MODIFY note CHAR(3), ADD CHECK (note <> 'bad'), ADD n INT",
             "RENAME TABLE d.t TO d.u",
         ];
         sql::run(&mut client, &later).await?;
         load(&cluster, &api, "misplaced-rows.sql").await?;
+        let report = run(&api, 1, "inspect data repair").await?;
+        let staging = report.split(' ').find(|it| it.contains("saved_rows_")).unwrap_or(&report);
+        sql::run(&mut other, &[format!("ALTER TABLE {staging} ADD n INT")]).await?;
         let report = run(&api, 2, "inspect data repair").await?;
         ensure!(report.contains("has no parent") && report.contains("does not fit"), "{report}");
         ensure!(
@@ -198,13 +214,7 @@ mod slow {
         sql::run(&mut client, &setup).await?;
         cluster.shards[0].take_image()?;
         sql::run(&mut client, &["ALTER TABLE d.t SINGLE ON s2 ASYNC"]).await?;
-        let job = sql::value(&mut client, "SELECT MAX(id) FROM shardline.jobs").await?;
-        wait::until("the cutover", HANG, async || {
-            ensure!(run(&api, 0, "job list").await?.contains("watching"));
-            Ok(())
-        })
-        .await?;
-        run(&api, 0, &format!("rebalance pause {job}")).await?;
+        let job = pause_after_cutover(&cluster, &api).await?;
         sql::run(&mut client, &["INSERT INTO d.t VALUES (2)"]).await?;
         wait_until_recorded(&cluster, 0).await?;
         cluster.shards[0].restore_image().await?;
@@ -216,6 +226,88 @@ mod slow {
             sql::value(&mut cluster.shards[0].connect().await?, "SELECT SUM(id) FROM d.t").await?
                 == "3"
         );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_copy_of_an_intact_shard_is_preferred() -> Result<()> {
+        let mut cluster =
+            Cluster::start(ClusterConfig { shards: 3, meta: 1, proxies: 1, ..Default::default() })
+                .await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let create = "CREATE TABLE d.t (id INT PRIMARY KEY, n INT) BROADCAST";
+        sql::run(&mut client, &["CREATE DATABASE d", create]).await?;
+        cluster.shards[1].take_image()?;
+        sql::run(&mut client, &["INSERT INTO d.t (id, n) VALUES (1, 1), (2, 2)"]).await?;
+        wait_until_forgotten(&cluster).await?;
+        cluster.shards[0].take_image()?;
+        let later = [
+            "UPDATE d.t SET n = 70",
+            "DELETE FROM d.t WHERE id = 2",
+            "ALTER TABLE d.t SINGLE ON s2 ASYNC",
+        ];
+        sql::run(&mut client, &later).await?;
+        let job = pause_after_cutover(&cluster, &api).await?;
+        for shard in 0..2 {
+            wait_until_recorded(&cluster, shard).await?;
+            cluster.shards[shard].restore_image().await?;
+            cluster.shards[shard].restart().await?;
+        }
+        for shard in ["s2", "s1"] {
+            run(&api, 0, &format!("shard switchover {shard} --force --yes")).await?;
+        }
+        run(&api, 0, &format!("rebalance finish {job} --yes")).await?;
+        load(&cluster, &api, "moved-rows.sql").await?;
+        run(&api, 0, "inspect data repair").await?;
+        ensure!(
+            sql::value(&mut cluster.shards[1].connect().await?, "SELECT SUM(n) FROM d.t").await?
+                == "70"
+        );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_with_regenerated_keys_need_a_review() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let setup = [
+            "SET time_zone = '+09:00'",
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (n INT) SINGLE ON s2",
+            "CREATE TABLE d.u (id INT PRIMARY KEY, ts TIMESTAMP NULL, CHECK (HOUR(ts) = 1)) BROADCAST",
+            "INSERT INTO d.t VALUES (1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        cluster.shards[1].take_image()?;
+        let later = [
+            "INSERT INTO d.t VALUES (20)",
+            "INSERT INTO d.u VALUES (1, '2020-01-01 01:00')",
+            "ALTER TABLE d.t BROADCAST",
+            "ALTER TABLE d.t SINGLE ON s2 ASYNC",
+        ];
+        sql::run(&mut client, &later).await?;
+        let job = pause_after_cutover(&cluster, &api).await?;
+        wait_until_recorded(&cluster, 1).await?;
+        cluster.shards[1].restore_image().await?;
+        cluster.shards[1].restart().await?;
+        run(&api, 0, "shard switchover s2 --force --yes").await?;
+        run(&api, 0, &format!("rebalance finish {job} --yes")).await?;
+        run(&api, 0, "inspect data repair").await?;
+        let mut owner = cluster.shards[1].connect().await?;
+        ensure!(sql::value(&mut owner, "SELECT id FROM d.u").await? == "1");
+
+        load(&cluster, &api, "moved-rows.sql").await?;
+        let report = run(&api, 1, "inspect data repair").await?;
+        let staging = report.split(' ').find(|it| it.contains("saved_rows_")).unwrap_or(&report);
+        let review = [
+            format!("DELETE FROM {staging} WHERE n = 1"),
+            format!("ALTER TABLE {staging} COMMENT 'reviewed'"),
+        ];
+        sql::run(&mut owner, &review).await?;
+        run(&api, 0, "inspect data repair").await?;
+        ensure!(sql::value(&mut owner, "SELECT SUM(n) FROM d.t").await? == "21");
         Ok(())
     }
 }

@@ -42,13 +42,24 @@ mod slow {
         sql::run(&mut client, &fill("old", unique)).await?;
         let western = "INSERT INTO d.old (id, ts) VALUES (3, '2020-06-01 23:00')";
         sql::run(&mut client, &["SET time_zone = '-09:00'", western, ZONE]).await?;
+        sql::run(&mut client, &fill("dropped", unique)).await?;
+        sql::run(
+            &mut client,
+            &["SET time_zone = '-09:00'", &western.replace("old", "dropped"), ZONE],
+        )
+        .await?;
+        ends_with(&cluster, 0, &["table", "retention", "--free-percent-min", "0"]).await?;
         let archive = folder.path().join("archive");
         let path = archive.display().to_string();
         ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
         wait_until_archived(&archive).await?;
         sql::run(&mut client, &fill("logged", unique)).await?;
         sql::run(&mut client, &fill("older", "CHECK (DAY(ts) = id)")).await?;
-        sql::run(&mut client, &["RENAME TABLE d.old TO d.mixed, d.older TO d.checked"]).await?;
+        sql::run(
+            &mut client,
+            &["RENAME TABLE d.old TO d.mixed, d.older TO d.checked", "DROP TABLE d.dropped"],
+        )
+        .await?;
         sql::run(&mut client, &fill("updated", &unique.replace("UNIQUE", "KEY"))).await?;
         for table in ["dumped", "updated", "updated", "updated"] {
             sql::run(
@@ -84,6 +95,14 @@ mod slow {
             }
         }
         let again = "INSERT INTO d.dumped (id, ts) VALUES (3, '2020-01-11 22:00')";
+        ensure!(sql::error_of(&mut restored, again).await? == 1062);
+
+        let undrop = ["table", "undrop", "d.dropped"];
+        let refusal = ends_with(&recovered, 5, &undrop).await?;
+        let alter = refusal.rsplit("time zone: ").next().unwrap_or_default();
+        sql::run(&mut recovered.connect_shard("s1").await?, &[ZONE, alter]).await?;
+        ends_with(&recovered, 0, &undrop).await?;
+        let again = "INSERT INTO d.dropped (id, ts) VALUES (9, '2020-01-02 22:00')";
         ensure!(sql::error_of(&mut restored, again).await? == 1062);
         Ok(())
     }

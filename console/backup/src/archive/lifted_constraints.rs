@@ -29,6 +29,8 @@ const WITH_VIRTUAL: &str = "SELECT DISTINCT BINARY table_schema, BINARY table_na
 const WITH_CONSTRAINT: &str = "SELECT BINARY table_schema, BINARY table_name FROM information_schema.table_constraints \
      WHERE constraint_type IN ('UNIQUE', 'CHECK')";
 
+/// The start of the comment of an index that stands in for a lifted one.
+pub const STAND_IN_COMMENT: &str = "lifted by a recovery";
 /// MySQL's CHECK constraints.
 const CHECKS: &str = "information_schema.table_constraints JOIN information_schema.check_constraints \
      USING (constraint_schema, constraint_name) WHERE constraint_type = 'CHECK'";
@@ -36,7 +38,7 @@ const CHECKS: &str = "information_schema.table_constraints JOIN information_sche
 /// A constraint or an index that the operator must create again.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PendingDdl {
-    database: String,
+    pub(super) database: String,
     table: String,
     /// The statements that create it.
     pub sql: String,
@@ -121,7 +123,7 @@ fn indexes(table: &TableSchema) -> Vec<(String, Lifted)> {
             let (kind, parts) = key.line.split_once(&name)?;
             let index = Some((kind.to_owned(), parts.to_owned()));
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&index);
-            let comment = format!("'lifted by a recovery: {hash:x}'");
+            let comment = format!("'{STAND_IN_COMMENT}: {hash:x}'");
             let lift = format!(
                 "ALTER TABLE {0} DROP INDEX {name}; ALTER TABLE {0} ADD KEY {name} ({1}) COMMENT {comment}",
                 table.qualified(),

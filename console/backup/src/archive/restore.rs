@@ -216,7 +216,12 @@ impl RecoveryPlan {
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
-        Ok(lifted.into_iter().flatten().collect())
+        // An undrop names what a table in the recycle bin lacks.
+        Ok(lifted
+            .into_iter()
+            .flatten()
+            .filter(|it| it.database != shardline_model::swap::INTERNAL_DATABASE)
+            .collect())
     }
 
     async fn load_all(

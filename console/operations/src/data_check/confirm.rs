@@ -157,9 +157,7 @@ impl Batch<'_> {
         let scan = self.locks.scan;
         match &mut self.source {
             Some(source) => Ok(source),
-            none => {
-                Ok(none.insert(RowSource::open(scan, self.shard, &*scan.source_table()?).await?))
-            }
+            none => Ok(none.insert(RowSource::open(scan, self.shard, &*scan.base_table()?).await?)),
         }
     }
 
@@ -256,7 +254,13 @@ impl Batch<'_> {
                         )));
                     }
                 }
-                self.source().await?.statements("INSERT IGNORE", &target.table, &condition).await?
+                // A constraint may be newer than the row.
+                if !self.source().await?.has_zone_dependent_checks() {
+                    self.locks
+                        .query(to, "SET unique_checks = 1 /*M! , check_constraint_checks = 1 */")
+                        .await?;
+                }
+                self.source().await?.statements("INSERT IGNORE", &source.table, &condition).await?
             }
             Some(Repair::InsertEntry { unique }) => {
                 let locator = &target.values[comparison.required..];
@@ -284,7 +288,7 @@ impl Batch<'_> {
                 let delete = vec![format!("DELETE {from}")];
                 [
                     delete,
-                    self.source().await?.statements("REPLACE", &target.table, &condition).await?,
+                    self.source().await?.statements("REPLACE", &source.table, &condition).await?,
                 ]
                 .concat()
             }

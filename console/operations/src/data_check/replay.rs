@@ -4,6 +4,7 @@
 use super::{
     confirm::{HAS_BRANCHES, PREPARED},
     missed_changes::{self, Evidence, Log, MissedChange},
+    renumbered,
 };
 use crate::{
     accepted_loss::AcceptedLoss,
@@ -172,6 +173,7 @@ impl<'a> Replay<'a> {
             return self.skip_all().await.map(|()| Vec::new());
         }
         for (change, entry) in self.missed().await? {
+            renumbered::record(self.control, &entry).await?;
             let failure = match self.obstacle(&change, &entry) {
                 Some(reason) => Some(reason.to_owned()),
                 None => self.apply(&change, &entry, saved).await?,

@@ -54,11 +54,45 @@ impl RowSource {
         Err(OperationError::precondition("data_check", text))
     }
 
-    /// The statements that write the row into `target`; none if no settings reproduce it.
+    /// Fails unless the columns of a staging table mean what this table's do.
+    pub(super) fn require_same_columns(&self, staging: &Self) -> Result<(), OperationError> {
+        let [own, other] =
+            [self, staging].map(|it| Vec::from_iter(it.schema.columns.iter().map(|it| &it.name)));
+        if own == other && differing_members(&self.schema, &staging.schema).is_none() {
+            return Ok(());
+        }
+        let text = format!(
+            "the table's columns have changed since the rows were saved; alter {} likewise, and repair again",
+            staging.schema.qualified()
+        );
+        Err(OperationError::precondition("data_check", text))
+    }
+
+    /// Fails unless the operator has marked this staging table as free of duplicates.
+    pub(super) fn require_reviewed(&self) -> Result<(), OperationError> {
+        if self.schema.create.contains("COMMENT='reviewed'") {
+            return Ok(());
+        }
+        let text = format!(
+            "a replayed schema change may have given the table's rows other keys; delete the saved rows that it \
+             already has, run ALTER TABLE {} COMMENT 'reviewed', and repair again",
+            self.schema.qualified()
+        );
+        Err(OperationError::precondition("data_check", text))
+    }
+
+    /// Whether a row may fail a CHECK constraint only because of the session's time zone.
+    pub(super) fn has_zone_dependent_checks(&self) -> bool {
+        !shardline_syntax::ddl::ShownTable::parse(&self.schema.create)
+            .zone_dependent_checks()
+            .is_empty()
+    }
+
+    /// The statements that write a row of `source`, which has this table's columns, into this table; none if no settings reproduce it.
     pub(super) async fn statements(
         &mut self,
         verb: &str,
-        target: &str,
+        source: &str,
         condition: &str,
     ) -> Result<Vec<String>, OperationError> {
         let Self { server, schema } = self;
@@ -66,7 +100,7 @@ impl RowSource {
         let selected = Vec::from_iter(
             schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name))),
         );
-        let select = format!("SELECT {} FROM {table} WHERE {condition}", selected.join(","));
+        let select = format!("SELECT {} FROM {source} WHERE {condition}", selected.join(","));
         let Some(row) = Query::query(server, select.as_bytes()).await.map_err(failed)?.pop() else {
             return Ok(Vec::new());
         };
@@ -77,12 +111,13 @@ impl RowSource {
                 .map(|(it, value)| literal(&it.codec, value.as_deref())),
         )];
 
-        let settings = match ZoneFinder::open(server, schema).await.map_err(failed)? {
-            Some(mut finder) => {
-                finder.localize(server, &mut rows).await.map_err(failed)?.pop().flatten()
-            }
-            None => Some(RowSettings::default()),
-        };
+        let settings =
+            match ZoneFinder::open_with_variables(server, schema).await.map_err(failed)? {
+                Some(mut finder) => {
+                    finder.localize(server, &mut rows).await.map_err(failed)?.pop().flatten()
+                }
+                None => Some(RowSettings::default()),
+            };
         let Some(settings) = settings else { return Ok(Vec::new()) };
         let written = schema
             .stored_columns()
@@ -93,7 +128,7 @@ impl RowSource {
             .unzip();
         Ok(vec![
             settings.statement(),
-            format!("{verb} INTO {target} ({}) VALUES ({})", names.join(","), values.join(",")),
+            format!("{verb} INTO {table} ({}) VALUES ({})", names.join(","), values.join(",")),
             RowSettings::default().statement(),
         ])
     }

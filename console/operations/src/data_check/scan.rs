@@ -112,6 +112,9 @@ pub(super) async fn check(
         saved,
         indexes: Default::default(),
     };
+    if let Err(error) = scan.require_restorable().await {
+        return report.set_error(&error.message);
+    }
     let mut is_disputed = false;
     for mut comparison in scan.comparisons.iter().cloned() {
         comparison.repair.take_if(|_| is_disputed);
@@ -148,12 +151,17 @@ impl Scan<'_> {
         table.ok_or_else(|| OperationError::precondition("changed_meanwhile", "the table is gone"))
     }
 
-    /// The table from which a repair copies rows.
-    pub(super) fn source_table(&self) -> Result<Arc<Table>, OperationError> {
+    /// Fails if the subject's saved rows cannot be matched with those of their table.
+    async fn require_restorable(&self) -> Result<(), OperationError> {
+        let Subject::SavedRows(id, shard) = *self.subject else { return Ok(()) };
         let table = self.base_table()?;
-        let Subject::SavedRows(id, _) = self.subject else { return Ok(table) };
-        let (database, name) = (INTERNAL_DATABASE.to_owned(), staging_table(*id));
-        Ok(Arc::new(Table { database, name, ..Table::clone(&table) }))
+        let (database, name) = (INTERNAL_DATABASE.to_owned(), staging_table(id));
+        let staging =
+            RowSource::open(self, shard, &Table { database, name, ..Table::clone(&table) }).await?;
+        if super::renumbered::contains(&self.catalog, id) {
+            staging.require_reviewed()?;
+        }
+        RowSource::open(self, shard, &table).await?.require_same_columns(&staging)
     }
 
     /// Fails if the comparison or its repair would compute index entries in the wrong time zone, or
@@ -175,12 +183,7 @@ impl Scan<'_> {
             return Ok(());
         }
         let check = async || {
-            let mut previous = match self.subject {
-                Subject::SavedRows(_, shard) => {
-                    Some(RowSource::open(self, *shard, &*self.source_table()?).await?)
-                }
-                _ => None,
-            };
+            let mut previous = None;
             let sides = self.comparisons.iter().flat_map(|it| [&it.source, &it.target]);
             let shards = std::collections::BTreeSet::from_iter(sides.flat_map(|it| &it.shards));
             for shard in shards {
