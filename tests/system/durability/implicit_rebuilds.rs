@@ -1,7 +1,7 @@
 //! A rebuild that no client has asked for keeps generated values.
 
 mod slow {
-    use crate::operations::ends_with;
+    use crate::operations::{ends_with, json};
     use anyhow::{Result, ensure};
     use mysql_async::Conn;
     use shardline_tests::{UpCluster, server::is_mysql, sql};
@@ -115,5 +115,30 @@ mod slow {
         ensure!(sql::error_of(&mut client, "ALTER TABLE mixed SHARD BY HASH (id)").await? == 1235);
         require_days(&mut client, "t").await?;
         require_days(&mut client, "mixed").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_overwrite_keeps_them() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        let setup = [
+            "SET sql_mode = ''",
+            "CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(10), day DATE AS (CAST(s AS DATE)) STORED, CHECK (id > 0))",
+            "INSERT INTO t (id, s) VALUES (1, '2020-02-31')",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        json(
+            &cluster,
+            &[
+                "restore",
+                "start",
+                "--yes",
+                "--overwrite",
+                backup["id"].as_str().unwrap_or_default(),
+            ],
+        )
+        .await?;
+        ensure!(sql::value(&mut client, "SELECT ISNULL(day) FROM t").await? == "1");
+        Ok(())
     }
 }

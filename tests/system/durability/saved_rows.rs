@@ -7,7 +7,13 @@ mod slow {
     };
     use anyhow::{Result, ensure};
     use mysql_async::prelude::Queryable;
-    use shardline_tests::{Cluster, ClusterConfig, sql, timing::HANG, wait};
+    use shardline_tests::{
+        Cluster, ClusterConfig, UpCluster,
+        replica::{ACCOUNT, Replica},
+        sql,
+        timing::HANG,
+        wait,
+    };
     use std::ffi::OsString;
 
     async fn start() -> Result<Cluster> {
@@ -309,5 +315,31 @@ mod slow {
         run(&api, 0, "inspect data repair").await?;
         ensure!(sql::value(&mut owner, "SELECT SUM(n) FROM d.t").await? == "21");
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restored_broadcast_row_is_in_the_cluster_binlog_once() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+        let api = ["--dir".into(), cluster.dir().into_os_string()];
+        let (mut client, mut shard) =
+            (cluster.connect().await?, cluster.connect_shard("s2").await?);
+        sql::run(
+            &mut client,
+            &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) BROADCAST"],
+        )
+        .await?;
+        sql::run(&mut shard, &["INSERT INTO d.t VALUES (1)"]).await?;
+        run(&api, 0, "inspect data repair --from s1").await?;
+        sql::run(&mut client, &ACCOUNT).await?;
+        run(&api, 0, "cdc enable").await?;
+        let replica = Replica::from_dump(cluster.sql_port(), &["d"], false).await?;
+
+        let journal = run(&api, 0, "shard journal -o json").await?;
+        let path = journal.split([' ', '"']).find(|word| word.ends_with("repaired-rows.sql"));
+        shard.query_drop(std::fs::read(path.unwrap_or_default())?).await?;
+        run(&api, 0, "inspect data repair").await?;
+        sql::run(&mut client, &["INSERT INTO d.t VALUES (2)"]).await?;
+        ensure!(sql::value(&mut client, "SELECT SUM(id) FROM d.t").await? == "3");
+        replica.compare(&mut client, "d").await.map(drop)
     }
 }

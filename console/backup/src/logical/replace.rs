@@ -5,7 +5,7 @@ use super::{
     counters,
     create_table::{colocation, set_clause, unnamed_checks},
     foreign_keys,
-    losses::may_depend_on_time_zone,
+    losses::may_depend_on_session,
     manifest::{Manifest, TableEntry},
     objects::stray_triggers,
     outside_keys,
@@ -145,7 +145,7 @@ impl<'a> Replacement<'a> {
     /// server chooses.
     fn keeps_checks(&self, table: &TableEntry) -> bool {
         let shown = table.definition();
-        (may_depend_on_time_zone(&shown) || !shown.zone_dependent_checks().is_empty())
+        (may_depend_on_session(&shown) || !shown.zone_dependent_checks().is_empty())
             && shown.elements.iter().any(|it| self.is_deferred_check(it))
     }
 

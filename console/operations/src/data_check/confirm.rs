@@ -236,7 +236,7 @@ impl Batch<'_> {
                 };
                 return Ok(Outcome::Inconsistent(format!("{finding}, which {advice}")));
             }
-            Some(Repair::InsertRow { unique }) => {
+            Some(Repair::InsertRow { unique, is_published }) => {
                 if self.has_key(&condition).await? {
                     return Ok(Outcome::Inconsistent(format!(
                         "{name}: the table has other values, and keeps them"
@@ -253,6 +253,9 @@ impl Batch<'_> {
                             "{finding}, which violates a unique key"
                         )));
                     }
+                }
+                if !is_published {
+                    self.locks.query(to, MARK).await?;
                 }
                 // A constraint may be newer than the row.
                 if !self.source().await?.has_zone_dependent_checks() {

@@ -79,8 +79,8 @@ pub(super) enum Repair {
     /// The source replaces the row of an outdated broadcast copy.
     ReplaceCopy,
     /// The source is a saved row, and is inserted unless the table has its key, or its values of one of the
-    /// `unique` global indexes.
-    InsertRow { unique: Vec<Vec<Value>> },
+    /// `unique` global indexes. Only one broadcast copy `is_published` in the cluster binlog.
+    InsertRow { unique: Vec<Vec<Value>>, is_published: bool },
     /// The source is a misplaced row. It is deleted if its owner has the same `digest` for its key, or
     /// has the key and is `chosen`.
     DeleteDuplicate { digest: Value, chosen: Option<ShardId> },
@@ -344,7 +344,7 @@ impl Planner<'_> {
             Some(parts.map(|(column, sql)| Value { sql, ..Value::of(&column) }).collect())
         });
         let unique: Vec<_> = unique.collect::<Option<_>>()?;
-        let compare = |shards, route| Comparison {
+        let compare = |shards, route, is_published| Comparison {
             source: Side { table: staging.clone(), shards: [shard].into(), ..side.clone() },
             target: Side { shards, ..side.clone() },
             key: key.clone(),
@@ -352,12 +352,16 @@ impl Planner<'_> {
             shown: key.clone(),
             route: Some(route),
             problem: "the table lacks the saved row".to_owned(),
-            repair: Some(Repair::InsertRow { unique: unique.clone() }),
+            repair: Some(Repair::InsertRow { unique: unique.clone(), is_published }),
         };
         Some(if table.kind == TableKind::Broadcast {
-            self.copies().into_iter().map(|it| compare([it].into(), it.0.to_string())).collect()
+            self.copies()
+                .into_iter()
+                .enumerate()
+                .map(|(at, it)| compare([it].into(), it.0.to_string(), at == 0))
+                .collect()
         } else {
-            vec![compare(side.shards.clone(), self.owner(table)?)]
+            vec![compare(side.shards.clone(), self.owner(table)?, true)]
         })
     }
 

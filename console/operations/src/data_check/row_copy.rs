@@ -56,8 +56,8 @@ impl RowSource {
 
     /// Fails unless the columns of a staging table mean what this table's do.
     pub(super) fn require_same_columns(&self, staging: &Self) -> Result<(), OperationError> {
-        let [own, other] =
-            [self, staging].map(|it| Vec::from_iter(it.schema.columns.iter().map(|it| &it.name)));
+        let [own, other] = [self, staging]
+            .map(|it| Vec::from_iter(it.schema.columns.iter().map(|it| (&it.name, &it.codec))));
         if own == other && differing_members(&self.schema, &staging.schema).is_none() {
             return Ok(());
         }
