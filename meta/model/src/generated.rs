@@ -39,7 +39,7 @@ impl Table {
 
     /// Whether computing a generated column again may give another value.
     pub fn has_unstable_columns(&self) -> bool {
-        self.depends_on_session() || self.depends_on_opening_session()
+        self.depends_on_session() || self.depends_on_opening_session() || self.computes_dates()
     }
 
     /// Whether a generated column depends on a variable of the session that made the server open
@@ -55,14 +55,23 @@ impl Table {
     }
 
     /// Whether a generated column makes a date of a string. The SQL mode decides which are valid.
-    pub fn parses_dates(&self) -> bool {
+    fn parses_dates(&self) -> bool {
+        self.computes_dates_from(|it| it.collation.is_some())
+    }
+
+    /// Whether a generated column may meet a zero or invalid date, for which each SQL mode has its own result.
+    pub fn computes_dates(&self) -> bool {
+        self.computes_dates_from(|it| it.type_name() != "timestamp")
+    }
+
+    fn computes_dates_from(&self, is_source: fn(&Column) -> bool) -> bool {
         self.generated_columns().any(|(column, expression)| {
-            let mut strings = self.columns.iter().filter(|it| it.collation.is_some());
+            let mut sources = self.columns.iter().filter(|it| is_source(it));
             // Every other part is a quoted name.
             let mut code = expression.split('`').step_by(2);
             (column.type_name().starts_with("date")
                 || code.any(|part| DATE_OPERATIONS.iter().any(|it| part.contains(it))))
-                && strings.any(|it| reads_value(expression, &it.name))
+                && sources.any(|it| reads_value(expression, &it.name))
         })
     }
 

@@ -493,6 +493,45 @@ async fn compensation_restores_dates_parsed_in_other_sql_modes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn compensation_restores_dates_computed_from_numbers_and_zero_dates() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let (mut client, mut anchor) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    sql::run(&mut client, &["CREATE DATABASE d"]).await?;
+    for (columns, value) in [
+        ("x INT, g DATE AS (x)", "20200231"),
+        ("x DATETIME, g DATE AS (DATE(x))", "0"),
+        ("x DATE, g DATE AS (LAST_DAY(x))", "'2020-01-00'"),
+    ] {
+        let fill = [
+            "SET sql_mode = 'ALLOW_INVALID_DATES'",
+            "DROP TABLE IF EXISTS d.t",
+            &format!(
+                "CREATE TABLE d.t (id INT PRIMARY KEY, {columns} STORED) \
+                 SHARD BY RANGE (id) (VALUES LESS THAN (1) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)"
+            ),
+            &format!("INSERT INTO d.t (id, x) VALUES (0, NULL), (1, {value})"),
+            "SET sql_mode = 'TRADITIONAL'",
+        ];
+        sql::run(&mut client, &fill).await?;
+        let read = async || {
+            sql::rows(&mut cluster.connect().await?, "SELECT * FROM d.t ORDER BY id").await
+        };
+        let before = read().await?;
+        sql::run(&mut anchor, &[BLOCK_DECISIONS]).await?;
+        sql::run(
+            &mut client,
+            &["BEGIN", "DELETE FROM d.t WHERE id = 0", "DELETE FROM d.t WHERE id = 1"],
+        )
+        .await?;
+        ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213, "{columns}");
+        sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
+        let after = wait::until(columns, HANG, read).await?;
+        ensure!(after == before, "{columns}: {before:?} became {after:?}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn compensation_does_not_change_a_stored_quotient() -> Result<()> {
     compensate_quotient(12, 4, "0.142857142857").await?;
     compensate_quotient(4, 12, "0.142857142000").await

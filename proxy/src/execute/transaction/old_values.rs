@@ -167,12 +167,12 @@ impl HintLog<'_> {
         };
         let select = format!("{QUERY_PREFIX} {} WHERE", select_fingerprints(table));
 
-        if table.parses_dates() {
+        if table.computes_dates() {
             self.hints.distrust_images();
         }
 
         if let Some(condition) = &rows.condition {
-            let is_predictable = rows.zone() == zone && !table.parses_dates();
+            let is_predictable = rows.zone() == zone && !table.computes_dates();
             let filter = if is_predictable { &differs } else { "TRUE" };
             let sql = format!("{select} ({condition}) AND {filter}");
             // A condition can fail on a row that its statement never looked at.
