@@ -134,6 +134,17 @@ mod slow {
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
 
         if !is_mysql() {
+            // A comparison that waits must not delay a catalog change.
+            sql::run(&mut replica, &["LOCK TABLES d.t WRITE"]).await?;
+            let waiting = "SELECT id FROM information_schema.processlist \
+                 WHERE state LIKE '%metadata lock' AND info LIKE '%FORCE INDEX%'";
+            wait::until("the comparison", HANG, async || {
+                sql::value(&mut cluster.connect_shard("s1-r1").await?, waiting).await
+            })
+            .await?;
+            sql::run(&mut client, &["ALTER TABLE d.log ADD m INT"]).await?;
+            sql::run(&mut replica, &["UNLOCK TABLES"]).await?;
+
             sql::run(
                 &mut client,
                 &[

@@ -32,7 +32,8 @@ impl Operations {
     pub(crate) async fn watch_replica_indexes(&self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let catalog = self.control.meta.catalog().clone();
+            // A copy, because a held snapshot keeps this proxy from acknowledging later versions.
+            let catalog = self.control.catalog();
             let replicas = Vec::from_iter(
                 catalog
                     .shards
