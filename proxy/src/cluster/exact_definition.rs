@@ -89,7 +89,12 @@ impl Query for ShardReader<'_> {
         };
         let connection = match self.connection.take() {
             Some(open) => open,
-            None => self.shared.distributed.control.connection(self.shard).await.map_err(failed)?,
+            None => {
+                let mut new =
+                    self.shared.distributed.control.connection(self.shard).await.map_err(failed)?;
+                new.query("SET lock_wait_timeout = 5").await.map_err(failed)?;
+                new
+            }
         };
         let (connection, sql) = (self.connection.insert(connection), String::from_utf8_lossy(sql));
         let result = self.shared.distributed.control.long_query(self.shard, connection, &sql).await;

@@ -4,7 +4,7 @@ mod slow {
     use crate::operations::{ends_with, json};
     use anyhow::{Result, ensure};
     use mysql_async::Conn;
-    use shardline_tests::{UpCluster, server::is_mysql, sql};
+    use shardline_tests::{UpCluster, server::is_mysql, sql, timing::HANG, wait};
 
     const ZONE: &str = "SET time_zone = '+09:00'";
 
@@ -121,11 +121,17 @@ mod slow {
     async fn an_overwrite_keeps_them() -> Result<()> {
         let (cluster, mut client) = start().await?;
         let setup = [
-            "SET sql_mode = ''",
-            "CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(10), day DATE AS (CAST(s AS DATE)) STORED, CHECK (id > 0))",
+            "SET sql_mode = 'NO_UNSIGNED_SUBTRACTION'",
+            "CREATE TABLE u (id INT PRIMARY KEY, a INT UNSIGNED, b BIGINT AS (a - 5) STORED, CHECK (id > 0)) SINGLE ON s1",
+            "CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(10), day INT AS (DAY(s)) STORED, CHECK (id > 0))",
             "INSERT INTO t (id, s) VALUES (1, '2020-02-31')",
         ];
         sql::run(&mut client, &setup).await?;
+        let insert = [setup[0], "FLUSH LOCAL TABLES d.u", "INSERT INTO d.u (id, a) VALUES (1, 1)"];
+        wait::until("this session opens the table", HANG, async || {
+            sql::run(&mut cluster.connect_shard("s1").await?, &insert).await
+        })
+        .await?;
         let backup = json(&cluster, &["backup", "create"]).await?;
         json(
             &cluster,
@@ -139,6 +145,7 @@ mod slow {
         )
         .await?;
         ensure!(sql::value(&mut client, "SELECT ISNULL(day) FROM t").await? == "1");
+        ensure!(sql::value(&mut client, "SELECT b FROM u").await? == "-4");
         Ok(())
     }
 }

@@ -325,10 +325,21 @@ mod slow {
             (cluster.connect().await?, cluster.connect_shard("s2").await?);
         sql::run(
             &mut client,
-            &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY) BROADCAST"],
+            &[
+                "CREATE DATABASE d",
+                "CREATE TABLE d.t (id INT PRIMARY KEY, n INT DEFAULT 1 CHECK (n > 0), \
+                 half FLOAT AS (n / 2) STORED) BROADCAST",
+            ],
         )
         .await?;
-        sql::run(&mut shard, &["INSERT INTO d.t VALUES (1)"]).await?;
+        sql::run(
+            &mut shard,
+            &[
+                "SET unique_checks = 1 /*M! , check_constraint_checks = 0 */",
+                "INSERT INTO d.t (id, n) VALUES (1, /*M! - */ 4)",
+            ],
+        )
+        .await?;
         run(&api, 0, "inspect data repair --from s1").await?;
         sql::run(&mut client, &ACCOUNT).await?;
         run(&api, 0, "cdc enable").await?;
@@ -338,7 +349,7 @@ mod slow {
         let path = journal.split([' ', '"']).find(|word| word.ends_with("repaired-rows.sql"));
         shard.query_drop(std::fs::read(path.unwrap_or_default())?).await?;
         run(&api, 0, "inspect data repair").await?;
-        sql::run(&mut client, &["INSERT INTO d.t VALUES (2)"]).await?;
+        sql::run(&mut client, &["INSERT INTO d.t (id) VALUES (2)"]).await?;
         ensure!(sql::value(&mut client, "SELECT SUM(id) FROM d.t").await? == "3");
         replica.compare(&mut client, "d").await.map(drop)
     }

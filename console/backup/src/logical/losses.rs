@@ -74,17 +74,7 @@ fn may_depend_on_time_zone(table: &ShownTable<'_>) -> bool {
         && ["timestamp", "unixtime"].iter().any(|it| table.text.contains(it))
 }
 
-/// Whether another session may compute other values for the table's stored columns.
+/// Whether another session may compute other values for the table's generated columns.
 pub(super) fn may_depend_on_session(table: &ShownTable<'_>) -> bool {
-    let operators = [" / ", "week(", "name(", "date", "time"];
-    let mut generated = table
-        .columns()
-        .filter(|it| it.expression().is_some())
-        .filter_map(|it| table.column_line(&it.name));
-    // Every other part is a quoted name.
-    let is_affected = |line: &str| {
-        line.split('`').step_by(2).any(|code| operators.iter().any(|it| code.contains(it)))
-    };
-    may_depend_on_time_zone(table)
-        || (table.columns().any(|it| it.has(&AttributeKind::Stored)) && generated.any(is_affected))
+    table.columns().any(|it| it.has(&AttributeKind::Stored)) || table.subtracts_unsigned()
 }

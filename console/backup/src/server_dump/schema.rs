@@ -62,7 +62,9 @@ fn with_required_mode(create: String, family: Family) -> Vec<String> {
 /// The statements that create `name` with the columns of `table`, which may change before they run.
 pub(super) fn create_staging_table(table: &TableSchema, name: &str, family: Family) -> Vec<String> {
     let create = without_inherited_collations(&defer_indexes(table).0);
-    let create = ShownTable::parse(&create).without(|it| it.is_foreign_key() || it.is_check());
+    // Only MariaDB can skip CHECK constraints during the load.
+    let create = ShownTable::parse(&create)
+        .without(|it| it.is_foreign_key() || (it.is_check() && family == Family::Mysql));
     let definition = ShownTable::parse(&create).without_name_and_counter();
     with_required_mode(format!("CREATE TABLE IF NOT EXISTS {name} {definition}"), family)
 }

@@ -257,8 +257,7 @@ impl Batch<'_> {
                 if !is_published {
                     self.locks.query(to, MARK).await?;
                 }
-                // A constraint may be newer than the row.
-                if !self.source().await?.has_zone_dependent_checks() {
+                if self.locks.scan.enforces_checks {
                     self.locks
                         .query(to, "SET unique_checks = 1 /*M! , check_constraint_checks = 1 */")
                         .await?;

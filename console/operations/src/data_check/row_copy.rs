@@ -32,6 +32,11 @@ impl RowSource {
         let endpoint = endpoint(&scan.shard(shard)?.primary, &scan.control.account);
         let mut server = Connection::open(&endpoint).await.map_err(failed)?;
         server.one(SESSION).await.map_err(failed)?;
+        // A temporary table inherits the CHECK constraints of its columns.
+        server
+            .one("SET unique_checks = 1 /*M! , check_constraint_checks = 0 */")
+            .await
+            .map_err(failed)?;
         let schema = read_table(&mut server, &table.database, &table.name).await.map_err(failed)?;
         Ok(Self { server, schema })
     }
@@ -81,11 +86,17 @@ impl RowSource {
         Err(OperationError::precondition("data_check", text))
     }
 
-    /// Whether a row may fail a CHECK constraint only because of the session's time zone.
-    pub(super) fn has_zone_dependent_checks(&self) -> bool {
-        !shardline_syntax::ddl::ShownTable::parse(&self.schema.create)
-            .zone_dependent_checks()
-            .is_empty()
+    /// Whether this table has a CHECK constraint that it lacked when the rows were saved.
+    pub(super) fn has_newer_checks(&self, staging: &Self) -> bool {
+        let [own, saved] = [self, staging].map(|it| {
+            Vec::from_iter(
+                it.schema
+                    .create
+                    .lines()
+                    .filter_map(|line| Some(line.split_once(" CHECK (")?.1.trim_end_matches(','))),
+            )
+        });
+        own.iter().any(|it| !saved.contains(it))
     }
 
     /// The statements that write a row of `source`, which has this table's columns, into this table; none if no settings reproduce it.

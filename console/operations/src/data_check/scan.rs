@@ -51,6 +51,8 @@ pub(super) struct Scan<'a> {
     authority: &'a Authority,
     comparisons: Vec<Comparison>,
     saved: &'a SavedSelections,
+    /// Whether saved rows must pass MariaDB's CHECK constraints, because one is newer than they are.
+    pub(super) enforces_checks: bool,
     /// The result of [`Scan::require_utc_indexes`].
     indexes: tokio::sync::OnceCell<Result<(), OperationError>>,
 }
@@ -102,7 +104,8 @@ pub(super) async fn check(
         Ok(comparisons) => comparisons,
         Err(reason) => return report.set_error(&reason),
     };
-    let scan = Scan {
+    let mut scan = Scan {
+        enforces_checks: false,
         control,
         supervisor,
         catalog,
@@ -112,7 +115,7 @@ pub(super) async fn check(
         saved,
         indexes: Default::default(),
     };
-    if let Err(error) = scan.require_restorable().await {
+    if let Err(error) = scan.prepare_restore().await {
         return report.set_error(&error.message);
     }
     let mut is_disputed = false;
@@ -152,7 +155,7 @@ impl Scan<'_> {
     }
 
     /// Fails if the subject's saved rows cannot be matched with those of their table.
-    async fn require_restorable(&self) -> Result<(), OperationError> {
+    async fn prepare_restore(&mut self) -> Result<(), OperationError> {
         let Subject::SavedRows(id, shard) = *self.subject else { return Ok(()) };
         let table = self.base_table()?;
         let (database, name) = (INTERNAL_DATABASE.to_owned(), staging_table(id));
@@ -161,7 +164,9 @@ impl Scan<'_> {
         if super::renumbered::contains(&self.catalog, id) {
             staging.require_reviewed()?;
         }
-        RowSource::open(self, shard, &table).await?.require_same_columns(&staging)
+        let current = RowSource::open(self, shard, &table).await?;
+        self.enforces_checks = current.has_newer_checks(&staging);
+        current.require_same_columns(&staging)
     }
 
     /// Fails if the comparison or its repair would compute index entries in the wrong time zone, or
