@@ -10,12 +10,13 @@ const PREFIX: &str = "saved_rows_";
 const CLUSTER_DIGITS: usize = 8;
 
 /// `saved_rows_TABLE_CLUSTER_COPY`, or `saved_rows_TABLE` from a script that names no cluster.
+/// Those of one table are ordered by the time at which they were saved.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StagingTable {
     /// The table whose rows it has.
     pub table: TableId,
-    /// The cluster in which `table` has that id, and a number for each copy of its rows.
-    origin: Option<(String, u64)>,
+    /// A number for each copy of its rows, which rises with time, and the cluster in which `table` has that id.
+    origin: Option<(u64, String)>,
 }
 
 fn cluster_of(catalog: &Catalog) -> String {
@@ -27,7 +28,7 @@ fn cluster_of(catalog: &Catalog) -> String {
 impl StagingTable {
     /// Copies need tables of their own, because they may differ in their columns and in their values.
     pub(crate) fn new(catalog: &Catalog, table: TableId, copy: u64) -> Self {
-        Self { table, origin: Some((cluster_of(catalog), copy)) }
+        Self { table, origin: Some((copy, cluster_of(catalog))) }
     }
 
     /// Returns `None` for the name of any other table.
@@ -36,7 +37,7 @@ impl StagingTable {
         let origin = match parts[1..] {
             [] => None,
             [cluster, copy] if cluster.bytes().all(|it| it.is_ascii_hexdigit()) => {
-                Some((cluster.to_owned(), copy.parse().ok()?))
+                Some((copy.parse().ok()?, cluster.to_owned()))
             }
             _ => return None,
         };
@@ -46,14 +47,14 @@ impl StagingTable {
 
     /// Whether another cluster has saved the rows, so that their table's id may mean another table.
     pub fn is_foreign(&self, catalog: &Catalog) -> bool {
-        self.origin.as_ref().is_some_and(|(cluster, _)| *cluster != cluster_of(catalog))
+        self.origin.as_ref().is_some_and(|(_, cluster)| *cluster != cluster_of(catalog))
     }
 }
 
 impl fmt::Display for StagingTable {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{PREFIX}{}", self.table.0)?;
-        self.origin.iter().try_for_each(|(cluster, copy)| write!(out, "_{cluster}_{copy}"))
+        self.origin.iter().try_for_each(|(copy, cluster)| write!(out, "_{cluster}_{copy}"))
     }
 }
 

@@ -242,7 +242,7 @@ impl Check<'_> {
                 let repaired = earlier.map_or(0, |it| it.repaired);
                 let mut report = ObjectReport { object, repaired, ..ObjectReport::default() };
                 if self.awaits_earlier_rows(&subject) {
-                    report.set_error("rows that were loaded earlier must be restored first");
+                    report.set_error("rows that were saved earlier must be restored first");
                     self.objects.insert(subject, report);
                     continue;
                 }

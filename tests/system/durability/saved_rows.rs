@@ -235,8 +235,11 @@ mod slow {
             journal.split([' ', '"']).filter(|it| it.ends_with("misplaced-rows.sql")),
         );
         paths.sort_by_key(|it| it.rsplit_once("saved-at-").map(|(entry, time)| (time, entry)));
-        for path in paths {
-            cluster.shards[1].connect().await?.query_drop(std::fs::read(path)?).await?;
+        // Neither the order of loading nor a later ALTER TABLE, which resets CREATE_TIME, decides.
+        for path in paths.into_iter().rev() {
+            let mut shard = cluster.shards[1].connect().await?;
+            shard.query_drop(std::fs::read(path)?).await?;
+            shard.query_drop("DO SLEEP(1)").await?;
         }
         let report = run(&api, 2, "inspect data repair").await?;
         ensure!(report.contains("has other values"), "{report}");
@@ -295,6 +298,31 @@ mod slow {
         sql::run(&mut cluster.shards[1].connect().await?, &[review]).await?;
         run(&api, 0, "inspect data repair").await?;
         ensure!(sql::value(&mut client, "SELECT id FROM d.unrelated").await? == "1");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn scripts_of_each_version_are_restored() -> Result<()> {
+        let mut cluster = start().await?;
+        let api = cluster.serve_api(0).await?;
+        let mut client = cluster.connect(0).await?;
+        let create = "CREATE TABLE d.t (id INT PRIMARY KEY, name VARCHAR(9), f FLOAT) SINGLE ON s1";
+        sql::run(&mut client, &["CREATE DATABASE d", create]).await?;
+        for version in [1, 2] {
+            let mut shard = cluster.shards[1].connect().await?;
+            let file = format!("golden/saved-rows-{version}.sql");
+            shard.query_drop(shardline_formats::fixture::bytes(&file)).await?;
+            if version > 1 {
+                let report = run(&api, 1, "inspect data repair").await?;
+                let review = format!("ALTER TABLE {} COMMENT 'reviewed'", staging_table(&report));
+                sql::run(&mut shard, &[review]).await?;
+            }
+            run(&api, 0, "inspect data repair").await?;
+            let read = "SELECT CONCAT_WS(':', id, HEX(name), f + 0e0) FROM d.t ORDER BY id";
+            let rows = sql::rows(&mut client, read).await?;
+            ensure!(rows == [["1:C3A9:1234567.5"], ["2"]], "{file}: {rows:?}");
+            sql::run(&mut client, &["DELETE FROM d.t"]).await?;
+        }
         Ok(())
     }
 
@@ -397,7 +425,15 @@ mod slow {
 
         load(&cluster, &api, "moved-rows.sql").await?;
         let report = run(&api, 1, "inspect data repair").await?;
-        let staging = staging_table(&report);
+        // If they are also from another cluster, both reviews are requested at once.
+        let own = staging_table(&report);
+        let mut parts = Vec::from_iter(own.rsplit('_'));
+        parts[1] = "0a1b2c3d";
+        parts.reverse();
+        let staging = parts.join("_");
+        sql::run(&mut owner, &[format!("RENAME TABLE {own} TO {staging}")]).await?;
+        let report = run(&api, 1, "inspect data repair").await?;
+        ensure!(report.contains("another cluster") && report.contains("other keys"), "{report}");
         let review = [
             format!("DELETE FROM {staging} WHERE n = 1"),
             format!("ALTER TABLE {staging} COMMENT 'reviewed'"),

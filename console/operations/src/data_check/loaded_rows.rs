@@ -11,13 +11,12 @@ use shardline_admin::{error::OperationError, server::Server};
 use shardline_failover::staging_table::StagingTable;
 use shardline_model::{catalog::Table, id::ShardId, swap::INTERNAL_DATABASE};
 
-const TABLES: &str = "SELECT table_name, UNIX_TIMESTAMP(create_time) \
-     FROM information_schema.tables WHERE table_schema = '_shardline'";
+const TABLES: &str =
+    "SELECT table_name FROM information_schema.tables WHERE table_schema = '_shardline'";
 
-/// A staging table on a shard. They are ordered as they were loaded, because the first version of a row wins.
+/// A staging table on a shard. They are ordered as they were saved, because the first version of a row wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LoadedRows {
-    created_unix_s: u64,
     pub(super) staging: StagingTable,
     pub(super) shard: ShardId,
 }
@@ -45,11 +44,7 @@ impl Check<'_> {
             let rows = listed.await.inspect_err(|error| self.loaded.set_error(&error.message));
             for row in rows.unwrap_or_default() {
                 let Some(staging) = StagingTable::parse(&row[0]) else { continue };
-                let loaded = &mut self.authority.loaded;
-                if !loaded.iter().any(|it| it.shard == shard.id && it.staging == staging) {
-                    let created_unix_s = shardline_admin::server::number(&row[1]);
-                    loaded.insert(LoadedRows { created_unix_s, staging, shard: shard.id });
-                }
+                self.authority.loaded.insert(LoadedRows { staging, shard: shard.id });
             }
         }
     }
@@ -63,17 +58,22 @@ impl Scan<'_> {
         let (database, name) = (INTERNAL_DATABASE.to_owned(), loaded.staging.to_string());
         let staged = Table { database, name, ..Table::clone(&table) };
         let staging = RowSource::open(self, loaded.shard, &staged).await?;
+        // One comment confirms them all, so they are shown together.
+        let mut reviews = Vec::new();
         if loaded.staging.is_foreign(&self.catalog) {
-            staging.require_reviewed(&format!(
+            reviews.push(format!(
                 "another cluster has saved these rows; make sure that the file's DO statement names {}.{}",
                 table.database, table.name
-            ))?;
+            ));
         }
         if super::renumbered::contains(&self.catalog, table.id) {
-            staging.require_reviewed(
+            reviews.push(
                 "a replayed schema change may have given the table's rows other keys; delete the saved rows that it \
-                 already has",
-            )?;
+                 already has".to_owned(),
+            );
+        }
+        if !reviews.is_empty() {
+            staging.require_reviewed(&reviews.join("; also, "))?;
         }
         let current = RowSource::open(self, loaded.shard, &table).await?;
         current.require_same_columns(&staging)?;
