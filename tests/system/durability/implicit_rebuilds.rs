@@ -91,6 +91,43 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_drop_or_truncate_that_one_shard_rejects_keeps_them() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        let mut other = cluster.connect_shard("s2").await?;
+        for (statement, restored) in [("TRUNCATE mixed", "a"), ("DROP TABLE `d`.`mixed`", "b")] {
+            sql::run(&mut client, &["DROP TABLE IF EXISTS mixed"]).await?;
+            fill(&mut client, "mixed", "STORED, CHECK (id > 0), PRIMARY KEY (id)) SINGLE ON s1")
+                .await?;
+            // A table with a trigger cannot be renamed into another database.
+            let trigger = "CREATE TRIGGER d.stray BEFORE INSERT ON d.mixed FOR EACH ROW SET @n = 1";
+            sql::run(&mut other, &[trigger]).await?;
+            let repair = wait::until("s2 rejects it", HANG, async || {
+                let jobs = ends_with(&cluster, 0, &["job", "list"]).await?;
+                let is_rejected =
+                    |job: &str| job.contains(statement) && job.contains("wrong schema");
+                ensure!(jobs.lines().any(is_rejected), "{jobs}");
+                sql::run(&mut cluster.connect_shard("s2").await?, &["DROP TRIGGER d.stray"]).await
+            });
+            let statements = [statement];
+            // An undo may end before the trigger is dropped.
+            let done = tokio::select! {
+                done = sql::run(&mut client, &statements) => done,
+                Err(error) = repair => return Err(error),
+            };
+            sql::run(&mut other, &["DROP TRIGGER IF EXISTS d.stray"]).await?;
+            // MariaDB undoes the statement. MySQL's undo would rebuild the table, so it finishes instead.
+            ensure!(done.is_ok() == is_mysql(), "{done:?}");
+            if done.is_err() {
+                require_days(&mut client, "mixed").await?;
+                sql::run(&mut client, &statements).await?;
+            }
+            ends_with(&cluster, 0, &["table", "undrop", "d.mixed", "--as", restored]).await?;
+            require_days(&mut client, restored).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn an_undrop_outlasts_the_timeout_of_control_statements() -> Result<()> {
         let (cluster, mut client) = start().await?;
         let rows = Vec::from_iter((0..600).map(|id| format!("({id})"))).join(",");

@@ -23,8 +23,6 @@ pub(super) struct Rebuild {
     pub(super) checks: Vec<String>,
     /// The zone to try before the servers' default.
     pub(super) preferred: Option<String>,
-    /// How many rows of each shard to look at.
-    pub(super) rows: usize,
 }
 
 impl Rebuild {
@@ -51,7 +49,7 @@ impl Rebuild {
                     SqlError::not_supported(reason, "change that column").into()
                 }
             })?;
-            let values = StoredValues::read(&mut server, &schema, self.rows).await?;
+            let values = StoredValues::read(&mut server, &schema, usize::MAX).await?;
             copies.push((server, schema, values));
         }
 
@@ -73,7 +71,7 @@ impl Rebuild {
                     }
                 }
                 for index in zone_dependent_indexes(schema) {
-                    if is_from_other_zone(server, schema, &index, self.rows).await? == Some(true) {
+                    if is_from_other_zone(server, schema, &index, usize::MAX).await? == Some(true) {
                         continue 'zones;
                     }
                 }

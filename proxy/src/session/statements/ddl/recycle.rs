@@ -25,7 +25,6 @@ use shardline_model::{
     schema::ApplyDetection,
     swap::{Attachments, INTERNAL_DATABASE, SwapStep},
 };
-use shardline_replicate::verify::virtual_index::SAMPLE_ROWS;
 use shardline_router::{plan::TableName, utf8_literal};
 use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::ControlError;
@@ -116,24 +115,9 @@ pub(super) async fn keep_rows(
         .await?;
         let checks = checks_of_rebuild(table, &stored.definition, &stored.attachments);
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
-        // Only the undo of a failed statement needs the zone, so a sample must do.
-        if let Some((checks, swap)) = checks.zip(wanted.swap.as_mut()) {
-            let preferred = exec.state.variable("time_zone").map(|it| it.plain_text().into_owned());
-            let rebuild = Rebuild {
-                table: name_of(table),
-                shards: owners(catalog, table),
-                checks,
-                preferred,
-                rows: SAMPLE_ROWS,
-            };
-            match rebuild.find_zone(&exec.shared).await {
-                Ok(Some(zone)) => swap.back.insert(0, SwapStep::new(set_time_zone(&zone))),
-                found => tracing::warn!(
-                    table = table.name,
-                    ?found,
-                    "if this statement fails, its undo may change generated columns"
-                ),
-            }
+        // An undo would compute the generated values again, so the statement is retried until it succeeds.
+        if checks.is_some() {
+            wanted.back = None;
         }
     }
     Ok(())
@@ -164,7 +148,7 @@ pub(crate) async fn undrop(shared: &Arc<Shared>, id: u64, name: &str) -> Result<
             TableName { database: INTERNAL_DATABASE.to_owned(), table: entry.stored_as.clone() };
         let mut shards = owners(&catalog, &entry.table);
         shards.retain(|it| entry.shards.contains(it));
-        let rebuild = Rebuild { table, shards, checks, preferred: None, rows: usize::MAX };
+        let rebuild = Rebuild { table, shards, checks, preferred: None };
         let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
             SqlError::not_supported(
                 "adding the table's CHECK constraints would fail or change its generated columns, which depend on \

@@ -119,7 +119,7 @@ async fn rebuild_state(
     }
     let shards = owners(&shared.meta.catalog(), &table);
     let preferred = client_zone.map(|it| it.plain_text().into_owned());
-    let rebuild = Rebuild { table: name.clone(), shards, checks, preferred, rows: usize::MAX };
+    let rebuild = Rebuild { table: name.clone(), shards, checks, preferred };
     let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
         SqlError::not_supported(
             format!(
