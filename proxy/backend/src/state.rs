@@ -25,6 +25,16 @@ const ALIASES: [(&str, &str); 3] = [
     ("tx_read_only", "transaction_read_only"),
     ("identity", "last_insert_id"),
 ];
+/// Variables that a session may set, and that MySQL cannot change inside a transaction.
+const FIXED_IN_TRANSACTION: [&str; 7] = [
+    "binlog_direct_non_transactional_updates",
+    "binlog_transaction_compression",
+    "binlog_transaction_compression_level_zstd",
+    "explicit_defaults_for_timestamp",
+    "group_replication_consistency",
+    "session_track_gtids",
+    "xa_detach_on_prepare",
+];
 /// Variables that no statement can reset. A connection that has set one is not reused.
 const NOT_RESTORABLE: [&str; 7] = [
     "gtid_next",
@@ -362,6 +372,22 @@ impl SessionState {
     pub fn is_restorable(&self) -> bool {
         self.0.variables.is_empty()
             || !NOT_RESTORABLE.iter().any(|name| self.0.variables.contains_key(*name))
+    }
+
+    /// Returns the closest state that an open transaction on MySQL can reach from `applied`, unless that is this one.
+    pub(crate) fn within_transaction(&self, applied: &SessionState) -> Option<SessionState> {
+        let mut closest = None;
+        for name in FIXED_IN_TRANSACTION {
+            let value = applied.variable(name);
+            if value != self.variable(name) {
+                let state = closest.get_or_insert_with(|| self.clone());
+                match value {
+                    Some(value) => state.set_variable(name, value.clone()).ok()?,
+                    None => state.set_variable_default(name),
+                }
+            }
+        }
+        closest
     }
 
     /// Whether a statement prepared under `self` means the same under `other`.

@@ -177,8 +177,8 @@ impl Executor {
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.reserve_ids(scratch, plan, &run).await?;
         // Only temporary tables may be written, apart from a sequence.
-        let access = if plan.compute.stays_home { "WRITE" } else { "ONLY" };
-        scratch.defer(&format!("START TRANSACTION READ {access}"));
+        let access = if plan.compute.stays_home { "READ WRITE" } else { "READ ONLY" };
+        scratch.defer_transaction(&self.staging_state()?, access)?;
         let sets_id = sets_insert_id(run.outgoing.sql());
         if sets_id {
             scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id));

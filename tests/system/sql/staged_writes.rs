@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{Cluster, ClusterConfig, Database, sql};
+use shardline_tests::{Cluster, ClusterConfig, Database, UpCluster, server, sql};
 
 const ROWS: i64 = 120;
 
@@ -126,5 +126,33 @@ async fn foreign_keys_connect_tables_of_every_kind() -> Result<()> {
         let orphan = format!("INSERT INTO {table} VALUES (987654)");
         ensure!(sql::error_of(&mut client, &orphan).await? == 1452, "{table}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn variables_that_mysql_fixes_for_a_transaction_may_be_set() -> Result<()> {
+    let server = server::mysql_tool("mysqld")?.display().to_string();
+    let cluster =
+        UpCluster::start(&["--shards", "2", "--compute", "0", "--mariadbd", &server], None).await?;
+    let mut client = cluster.connect().await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT UNIQUE, \
+         at TIMESTAMP NOT NULL DEFAULT '2020-01-01') SHARD BY HASH (id)",
+        "SET explicit_defaults_for_timestamp = 0, binlog_transaction_compression = 1, xa_detach_on_prepare = 0",
+        "INSERT INTO t (n) VALUES (1), (2)",
+        "BEGIN",
+        // Only this session's setting turns the NULL into the current time.
+        "INSERT INTO t (n, at) SELECT n + 10, NULL FROM t",
+        "UPDATE t SET id = id + 1000 ORDER BY n LIMIT 3",
+    ];
+    sql::run(&mut client, &statements).await?;
+    ensure!(sql::error_of(&mut client, "INSERT INTO t (n) SELECT 'x' FROM t").await? == 1366);
+    sql::run(&mut client, &["COMMIT"]).await?;
+
+    let read = "SELECT CONCAT_WS(':', n, id > 1000, YEAR(at) > 2020) FROM t ORDER BY n";
+    let rows = sql::rows(&mut client, read).await?.concat();
+    ensure!(rows == ["1:1:0", "2:1:0", "11:1:1", "12:0:1"], "{rows:?}");
     Ok(())
 }

@@ -49,6 +49,12 @@ impl BackendConnection {
             kept
         });
         let wanted = kept.as_ref().unwrap_or(wanted);
+        // The proxy's own statements have other settings than the client's, also inside a transaction.
+        let is_restricted = self.in_transaction()
+            && self.applied != *wanted
+            && !self.server_version().contains("MariaDB");
+        let closest = is_restricted.then(|| wanted.within_transaction(&self.applied)).flatten();
+        let wanted = closest.as_ref().unwrap_or(wanted);
         let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
         if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {

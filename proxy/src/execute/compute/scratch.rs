@@ -131,6 +131,17 @@ impl ComputeConnection {
         self.connection.restore_in(&mut self.deferred, state).map_err(|error| self.failure(error))
     }
 
+    /// Defers the start of a transaction for a statement with `state`, which MySQL cannot fully apply inside one.
+    pub(in crate::execute) fn defer_transaction(
+        &mut self,
+        state: &SessionState,
+        access: &str,
+    ) -> Result<(), Failure> {
+        self.defer_state(state)?;
+        self.defer(&format!("START TRANSACTION {access}"));
+        Ok(())
+    }
+
     /// Defers one of the proxy's own statements. If it fails, so does the next one that is sent.
     pub(in crate::execute) fn defer(&mut self, sql: &str) {
         self.deferred.push(sql.as_bytes());

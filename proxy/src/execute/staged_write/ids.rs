@@ -75,8 +75,9 @@ impl Executor {
         ids: &FilledIds,
         run: &SingleRun<'_>,
     ) -> Result<u64, Failure> {
-        scratch.defer("START TRANSACTION READ ONLY");
-        scratch.send_statement(&self.staging_state()?, run.outgoing).await?;
+        let state = self.staging_state()?;
+        scratch.defer_transaction(&state, "READ ONLY")?;
+        scratch.send_statement(&state, run.outgoing).await?;
         let tried = if run.traits.returns_rows {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
             if drained.is_err() {
