@@ -51,10 +51,12 @@ pub(super) fn alter_table(
     let alter = AlterTable::read(Sql::of_tokens(cursor.tokens.clone()).cursor());
     let alter = alter.ok_or_else(|| cursor.unexpected("an alteration"))?;
     alter.specs.iter().try_for_each(|spec| check_spec(spec, cursor.tokens.sql))?;
-    let renamed = alter.new_names().last().cloned().map(|new| TableName {
-        database: new.database.unwrap_or_else(|| name.database.clone()),
-        table: new.table,
-    });
+    let mut renamed = None;
+    for new in alter.new_names() {
+        // An unqualified name is in the default database, not in the table's.
+        let database = new.database.as_deref().or(database).ok_or_else(Refusal::no_database)?;
+        renamed = Some(TableName { database: database.to_owned(), table: new.table.clone() });
+    }
     Ok(DdlKind::AlterTable { table: name, renamed })
 }
 

@@ -2,8 +2,8 @@
 //! server ends the session.
 
 use anyhow::{Context, Result, ensure};
-use mysql_async::prelude::Queryable;
-use shardline_tests::{Cluster, ClusterConfig, Database, sql};
+use mysql_async::{OptsBuilder, prelude::Queryable};
+use shardline_tests::{Cluster, ClusterConfig, Database, Server, sql};
 
 /// Number of shards that may hold a temporary table.
 const SHARDS: usize = 3;
@@ -106,5 +106,54 @@ async fn a_session_ends_with_the_server_of_its_tables() -> Result<()> {
     cluster.shards[home - 1].restart().await?;
     ensure!(client.query_drop("INSERT INTO d.mine VALUES (8)").await.is_err(), "it is gone");
     ensure!(client.query_drop("SELECT 1").await.is_err(), "the session goes on without its tables");
+    Ok(())
+}
+
+/// The account has no privilege on the base table, and each statement tries to reach it by its temporary table's name.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_statement_on_a_temporary_table_reaches_its_base_table() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let (cluster, server) = tokio::try_join!(Cluster::start(config), Server::start())?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE DATABASE own",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */",
+        "INSERT INTO d.t VALUES (1), (2), (3), (4)",
+        "CREATE TABLE own.base (id INT PRIMARY KEY)",
+        "CREATE USER app@'%' IDENTIFIED BY 'secret'",
+        "GRANT CREATE TEMPORARY TABLES ON d.* TO app@'%'",
+        "GRANT ALL ON own.* TO app@'%'",
+    ];
+    let mut root = cluster.connect(0).await?;
+    sql::run(&mut root, &setup).await?;
+    sql::run(&mut server.connect().await?, &setup).await?;
+
+    for statement in [
+        "CREATE OR REPLACE TEMPORARY TABLE d.t (a INT, a INT)",
+        "CREATE OR REPLACE TEMPORARY TABLE d.t (a INT, a INT) SELECT 1 AS b",
+        "ALTER TABLE d.t RENAME t",
+        "ALTER TABLE d.t ADD id INT, RENAME u",
+        "RENAME TABLE d.t TO own.a",
+        "RENAME TABLE d.t TO own.a, d.t TO own.b",
+        "RENAME TABLE d.t TO own.a, own.a TO own.b",
+        "CHECKSUM TABLE d.t",
+        "CHECK TABLE d.t",
+        "ALTER TABLE own.base RENAME d.planted",
+    ] {
+        let mut outcomes = Vec::new();
+        for port in [cluster.proxies[0].port(), server.port()] {
+            let options = OptsBuilder::default().ip_or_hostname("127.0.0.1").tcp_port(port);
+            let options = options.prefer_socket(false).user(Some("app")).pass(Some("secret"));
+            let mut app = sql::connect(options.db_name(Some("own"))).await?;
+            sql::run(&mut app, &["CREATE TEMPORARY TABLE d.t (id INT)"]).await?;
+            let mut outcome = Vec::new();
+            for sql in [statement, "SELECT * FROM d.t", "DELETE FROM d.t", "SELECT * FROM t"] {
+                outcome.push(sql::rows(&mut app, sql).await.ok());
+            }
+            outcomes.push(outcome);
+        }
+        ensure!(outcomes[0] == outcomes[1], "{statement}: {outcomes:?}");
+        ensure!(sql::value(&mut root, "SELECT SUM(id) FROM d.t").await? == "10", "{statement}");
+    }
     Ok(())
 }

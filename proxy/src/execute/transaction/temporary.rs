@@ -85,7 +85,8 @@ impl TemporaryTables {
         writers.len() > 1 && self.home.is_some_and(|home| writers.contains(&home))
     }
 
-    pub(super) fn lose(&self) {
+    /// Ends the session after its current statement.
+    pub(crate) fn lose(&self) {
         self.keeper.lose();
     }
 

@@ -37,6 +37,7 @@ pub(super) async fn maintain_tables(
     protocol: Protocol,
     position: Position,
 ) -> Result<(), Failure> {
+    let shards = shards_of(exec, tables)?;
     if Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
         let mut repaired = Table::of_text(&COLUMNS);
         for name in tables {
@@ -52,7 +53,7 @@ pub(super) async fn maintain_tables(
         }
     }
     let mut answers = Vec::new();
-    for (shard, name) in asked_shards(exec) {
+    for (shard, name) in shards {
         answers.push((name, exec.query_shard_bytes(shard, sql).await?));
     }
     let table = joined(answers);
@@ -75,7 +76,7 @@ pub(super) async fn checksum_tables(
     known.for_each(|table| rows.add_table(table));
     let waits = is_guarded(&catalog, &rows.databases)
         && exec.settings.read_consistency != ReadConsistency::Local;
-    for (shard, name) in asked_shards(exec) {
+    for (shard, name) in shards_of(exec, tables)? {
         if waits
             && exec
                 .shared
@@ -90,9 +91,9 @@ pub(super) async fn checksum_tables(
         columns = answer.columns;
         for (place, row) in answer.rows.into_iter().enumerate() {
             let row: Row = row.into_iter().map(|one| one.map(|one| one.to_vec())).collect();
-            let counts = tables
-                .get(place)
-                .is_some_and(|name| counts(&catalog, &name.database, &name.table, shard));
+            let counts = tables.get(place).is_some_and(|name| {
+                exec.temporary.has(name) || counts(&catalog, &name.database, &name.table, shard)
+            });
             let text = row.get(1).and_then(Option::as_deref);
             let sum = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
             let table =
@@ -165,6 +166,22 @@ async fn owned_checksum(
         .await
         .map_err(failed)?;
     Ok(texts(sum).into_iter().flatten().nth(1).flatten().and_then(|sum| sum.parse().ok()))
+}
+
+/// Returns the shards for a statement on `tables`. On all but one, the name of a temporary table would denote a base
+/// table, whose privileges were not checked.
+fn shards_of(exec: &Executor, tables: &[TableName]) -> Result<Vec<(ShardId, String)>, SqlError> {
+    let mut shards = asked_shards(exec);
+    let mut temporary = tables.iter().filter(|name| exec.temporary.has(name));
+    if !tables.is_empty() && temporary.clone().count() == tables.len() {
+        shards.retain(|(shard, _)| exec.temporary.is_at(*shard));
+    } else if let Some(name) =
+        temporary.find(|name| exec.catalog().table(&name.database, &name.table).is_some())
+    {
+        let what = format!("a temporary table hides '{}'", name.table);
+        return Err(SqlError::not_supported(what, "name it in a statement of its own"));
+    }
+    Ok(shards)
 }
 
 /// Returns the ids and names of all shards that are not joining.

@@ -16,12 +16,15 @@ use crate::{
 use shardline_model::details::TableDetails;
 use shardline_model::{
     catalog::{Table, TableKind},
-    id::TableId,
+    id::{ShardId, TableId},
 };
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
 use shardline_syntax::ddl::ShownTable;
 use shardline_wire::OkPacket;
 use std::{sync::Arc, time::Instant};
+
+/// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
+const ABSENT: [u16; 2] = [1049, 1146];
 
 impl Session {
     /// CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE.
@@ -60,12 +63,7 @@ impl Session {
             return Err(SqlError::not_supported(what, "drop unused temporary tables").into());
         }
         let home = self.exec.temporary_home().await?;
-        let made = self.exec.on_shard(home, sql).await;
-        if made.is_ok() {
-            self.learn_temporary(table).await?;
-        }
-        self.exec.release_temporary();
-        made.map(|_| ())
+        self.run_temporary_ddl(home, sql, vec![table]).await.map(drop)
     }
 
     /// CREATE TEMPORARY TABLE .. SELECT. If the new table would shadow one that the query may read,
@@ -164,26 +162,72 @@ impl Session {
             _ => return Ok(None),
         };
         let Some(home) = self.exec.temporary.home else { return Ok(None) };
-        let own = changed.iter().filter(|(old, _)| self.exec.temporary.has(old)).count();
-        if own == 0 {
+        if !changed.iter().any(|(old, _)| self.exec.temporary.has(old)) {
             return Ok(None);
         }
-        if own < changed.len() {
-            let what = "cannot rename temporary and base tables in one statement";
-            return Err(SqlError::not_supported(what, "rename them separately").into());
+        if matches!(kind, DdlKind::RenameTables { .. }) {
+            self.check_temporary_renames(&changed)?;
         }
-        let answer = self.exec.on_shard(home, sql).await?;
-        for (old, new) in changed {
-            self.exec.temporary.forget(old);
-            self.learn_temporary(new).await?;
-        }
-        Ok(Some(answer))
+        let names = Vec::from_iter(changed.into_iter().flat_map(|(old, new)| [old, new]));
+        self.run_temporary_ddl(home, sql, names).await.map(Some)
     }
 
-    /// Reads the definition of a temporary table that was created or altered.
-    async fn learn_temporary(&mut self, table: &TableName) -> Result<(), Failure> {
-        let Some(home) = self.exec.temporary.home else { return Ok(()) };
+    /// Fails if a RENAME TABLE would also rename a base table, which it would do on one shard only.
+    fn check_temporary_renames(&self, pairs: &[(&TableName, &TableName)]) -> Result<(), SqlError> {
+        for (at, (name, _)) in pairs.iter().enumerate() {
+            let last_use = pairs[..at].iter().rfind(|(old, new)| old == name || new == name);
+            if !last_use.map_or_else(|| self.exec.temporary.has(name), |(_, new)| new == name) {
+                let what = "cannot rename temporary and base tables in one statement";
+                return Err(SqlError::not_supported(what, "rename them separately"));
+            }
+        }
+        if self.exec.mode.is_mariadb() {
+            return Ok(());
+        }
+        // MySQL's RENAME TABLE does not see temporary tables.
+        let name = pairs[0].0;
+        Err(match self.exec.catalog().table(&name.database, &name.table) {
+            None => SqlError::no_such_table(&name.database, &name.table),
+            Some(_) => SqlError::not_supported(
+                format!("a temporary table hides '{}'", name.table),
+                "drop the temporary table first, or rename it with ALTER TABLE",
+            ),
+        })
+    }
+
+    /// Runs DDL on the temporary tables with these names, and then asks the server which of them exist. A failed
+    /// CREATE OR REPLACE drops its table, and a stale entry would expose the base table without privilege checks.
+    async fn run_temporary_ddl(
+        &mut self,
+        home: ShardId,
+        sql: &[u8],
+        mut names: Vec<&TableName>,
+    ) -> Result<OkPacket, Failure> {
+        let done = self.exec.on_shard(home, sql).await;
+        names.dedup();
+        names.retain(|name| done.is_ok() || self.exec.temporary.has(name));
+        for name in names {
+            if let Err(failure) = self.learn_temporary(home, name).await {
+                self.exec.temporary.lose();
+                return done.and(Err(failure));
+            }
+        }
+        self.exec.release_temporary();
+        done
+    }
+
+    /// Reads the definition of the temporary table with this name, or forgets it if there is none.
+    async fn learn_temporary(&mut self, home: ShardId, table: &TableName) -> Result<(), Failure> {
+        self.exec.temporary.forget(table);
         let full = full_name(table);
+        let shown = match self.exec.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await {
+            Err(Failure::Sql(error)) if ABSENT.contains(&error.number) => return Ok(()),
+            shown => shown?.into_iter().flatten().nth(1).flatten().unwrap_or_default(),
+        };
+        if !shown.starts_with("CREATE TEMPORARY ") {
+            return Ok(());
+        }
+
         let columns =
             self.exec.ask_as_utf8(home, &format!("SHOW FULL COLUMNS FROM {full}")).await?;
         let keys = self.exec.ask_as_utf8(home, &format!("SHOW INDEX FROM {full}")).await?;
@@ -194,12 +238,9 @@ impl Session {
             .ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
         let mut details = None;
         if definition.columns.iter().any(|column| column.generated) {
-            let shown = self.exec.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await?;
-            let shown = shown.into_iter().flatten().nth(1).flatten().unwrap_or_default();
             let constraints = ShownTable::parse(&shown).constraints(&table.database);
             details = Some(Arc::new(TableDetails { constraints, ..TableDetails::default() }));
         }
-        self.exec.temporary.forget(table);
         self.exec.temporary.tables.push(Arc::new(Table {
             id: TableId(OWN | self.exec.temporary.version),
             database: table.database.clone(),
