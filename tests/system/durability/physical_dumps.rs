@@ -1,4 +1,4 @@
-//! A physical dump of a replica is usable whatever its parallel applier was doing.
+//! An archive with physical dumps recovers, whatever the dumped server was doing.
 
 mod slow {
     use crate::{durability::restarted_history::wait_until_archived, operations::json};
@@ -52,6 +52,29 @@ mod slow {
         let rows =
             sql::rows(&mut recovered.connect().await?, "SELECT t.n, log.n FROM d.t, d.log").await?;
         ensure!(rows == [["1", "7"]], "{rows:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_of_memory_tables_are_recovered() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY)",
+            "CREATE TABLE d.cache (id INT PRIMARY KEY, n INT) ENGINE = MEMORY",
+            "INSERT INTO d.cache VALUES (1, 0)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        json(&cluster, &["backup", "archive", "set", "--files"]).await?;
+        let archive = cluster.dir().join("backups/archive");
+        wait_until_archived(&archive).await?;
+        sql::run(&mut client, &["UPDATE d.cache SET n = 5", "INSERT INTO d.t VALUES (7)"]).await?;
+        wait_until_archived(&archive).await?;
+
+        let recovered =
+            UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+        ensure!(sql::value(&mut recovered.connect().await?, "SELECT id FROM d.t").await? == "7");
         Ok(())
     }
 }

@@ -13,7 +13,7 @@ use super::{
     tools::Toolset,
     unresolved::wait_for_resolution,
 };
-use crate::server_dump::DumpPosition;
+use crate::server_dump::{DumpPosition, is_dumped};
 use parking_lot::Mutex;
 use shardline_admin::{
     dialect::Dialect,
@@ -93,6 +93,12 @@ fn last_divergence(catalog: &Catalog, shard: ShardId) -> Option<Epoch> {
 }
 
 async fn can_copy_files(server: &mut Server, dialect: Dialect) -> Result<bool, OperationError> {
+    // The files lack the rows of a MEMORY table, and a server logs its own TRUNCATE when it opens one.
+    let in_memory = "SELECT table_schema FROM information_schema.tables WHERE engine = 'MEMORY' \
+                     AND table_type = 'BASE TABLE'";
+    if server.texts(in_memory).await?.iter().any(|row| is_dumped(&row[0])) {
+        return Ok(false);
+    }
     // A server recovered from files would open a `DATA DIRECTORY` that the original still uses.
     let outside = "SELECT 1 FROM information_schema.innodb_sys_tablespaces \
                    WHERE filename LIKE '/%.ibd' AND INSTR(filename, @@datadir) <> 1 LIMIT 1";
