@@ -422,9 +422,16 @@ impl PrivilegeCollector<'_> {
 
     /// Adds the requirements of an UPDATE or DELETE.
     fn of_change(&mut self, context: &Context<'_>) {
-        let written = match context.pieces.is_word(0, "UPDATE") {
-            true => Privileges::UPDATE,
-            false => Privileges::DELETE,
+        let deletes_history = self.view.sql_mode.is_mariadb()
+            && context.pieces.is_word(1, "HISTORY")
+            && context.pieces.is_word(2, "FROM");
+        let written = if context.pieces.is_word(0, "UPDATE") {
+            Privileges::UPDATE
+        } else if deletes_history {
+            // There is no DELETE HISTORY privilege. With DROP, an account can erase the history anyway.
+            Privileges::DELETE.union(Privileges::DROP)
+        } else {
+            Privileges::DELETE
         };
         let understood = context.facts().ok();
         let understood = understood.and_then(|(statement, facts)| {

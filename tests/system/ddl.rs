@@ -459,3 +459,51 @@ async fn ddl_returns_only_when_no_proxy_uses_the_old_definition() -> Result<()> 
     ensure!(cluster.status().await?.proxies.len() == 1, "a proxy without the table has a lease");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_name_without_a_database_is_in_the_default_one() -> Result<()> {
+    let cluster = start(1).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE stage",
+        "CREATE DATABASE live",
+        "CREATE TABLE stage.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO stage.t VALUES (1), (2), (3), (4)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    ensure!(sql::error_of(&mut client, "ALTER TABLE stage.t RENAME u").await? == 1046);
+    sql::run(&mut client, &["USE live", "ALTER TABLE stage.t RENAME t"]).await?;
+    ensure!(sql::value(&mut client, "SELECT SUM(id) FROM live.t").await? == "10");
+    ensure!(sql::error_of(&mut client, "SELECT * FROM stage.t").await? == 1146);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_is_removed_only_on_all_shards_and_with_the_drop_privilege() -> Result<()> {
+    let cluster = start(1).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = [
+        "CREATE DATABASE past",
+        "CREATE TABLE past.h (id INT PRIMARY KEY, n INT) WITH SYSTEM VERSIONING \
+         PARTITION BY SYSTEM_TIME LIMIT 1 AUTO",
+        "INSERT INTO past.h VALUES (1, 1)",
+        "CREATE USER app@'%' IDENTIFIED BY 'secret'",
+        "GRANT SELECT, INSERT, UPDATE, DELETE ON past.* TO app@'%'",
+    ];
+    sql::run(&mut client, &[&setup[..], &["UPDATE past.h SET n = n + 1"; 4]].concat()).await?;
+    for partition in ["p0", "p1"] {
+        let drop = format!("ALTER TABLE past.h DROP PARTITION {partition}");
+        ensure!(sql::error_of(&mut client, &drop).await? == 1235);
+    }
+    let options = mysql_async::OptsBuilder::from_opts(client.opts().clone());
+    let mut app = sql::connect(options.user(Some("app")).pass(Some("secret"))).await?;
+    let (delete, count) =
+        ("DELETE HISTORY FROM past.h", "SELECT COUNT(*) FROM past.h FOR SYSTEM_TIME ALL");
+    ensure!(sql::error_of(&mut app, delete).await? == 1142);
+    ensure!(sql::value(&mut client, count).await? == "5");
+
+    sql::run(&mut client, &["GRANT DROP ON past.h TO app@'%'"]).await?;
+    sql::run(&mut app, &[delete]).await?;
+    ensure!(sql::value(&mut client, count).await? == "1");
+    Ok(())
+}

@@ -302,7 +302,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn scripts_of_each_version_are_restored() -> Result<()> {
+    async fn mariadb_scripts_of_each_version_are_restored() -> Result<()> {
         let mut cluster = start().await?;
         let api = cluster.serve_api(0).await?;
         let mut client = cluster.connect(0).await?;

@@ -3,6 +3,7 @@
 
 mod alter_table;
 mod create_table;
+mod history_partitions;
 mod implicit_indexes;
 mod online;
 mod prepare;

@@ -72,6 +72,11 @@ impl CreateTable {
     }
 }
 
+/// Whether this line of a definition makes MariaDB add history partitions.
+fn adds_partitions(line: &str) -> bool {
+    line.trim_start().starts_with("PARTITION BY SYSTEM_TIME ") && line.trim_end().ends_with(" AUTO")
+}
+
 impl<'a> ShownTable<'a> {
     /// Parses the output of any SQL mode.
     pub fn parse(text: &'a str) -> Self {
@@ -177,17 +182,18 @@ impl<'a> ShownTable<'a> {
         }
     }
 
+    /// Whether MariaDB adds history partitions by itself, so that they differ between shards.
+    pub fn has_automatic_partitions(&self) -> bool {
+        self.text[self.body.as_ref().map_or(0, |body| body.end)..].lines().any(adds_partitions)
+    }
+
     /// The text without what writes change: the AUTO_INCREMENT option, and the history partitions that
     /// MariaDB adds by itself.
     pub fn comparable(&self) -> String {
         let text = self.without_counter();
-        let is_automatic = |line: &str| {
-            line.trim_start().starts_with("PARTITION BY SYSTEM_TIME ")
-                && line.trim_end().ends_with(" AUTO")
-        };
         let (head, tail) = text.split_at(self.body.as_ref().map_or(0, |body| body.end));
         let lines = Vec::from_iter(tail.split('\n'));
-        let Some(at) = lines.iter().position(|it| is_automatic(it)) else { return text };
+        let Some(at) = lines.iter().position(|it| adds_partitions(it)) else { return text };
         let subpartitions = lines[at..].iter().filter(|it| it.starts_with("SUBPARTITION"));
         head.to_owned()
             + &Vec::from_iter(lines[..=at].iter().chain(subpartitions).copied()).join("\n")

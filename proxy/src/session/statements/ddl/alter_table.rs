@@ -74,6 +74,8 @@ pub(super) async fn prepare(
     let parse =
         |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
     let sql = alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
+    Box::pin(super::history_partitions::check_shards_agree(exec, catalog, (table, now), &sql))
+        .await?;
     let (sql, tried) =
         Box::pin(super::implicit_indexes::dry_run_alter(exec, catalog, (table, now), sql)).await?;
     let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
