@@ -237,8 +237,8 @@ fn without_positions(side: Side) -> &'static str {
 /// too many prepared statements.
 const TRANSIENT: [u16; 13] =
     [1461, 1205, 1213, 1053, 1077, 1079, 1290, 1317, 1152, 1158, 1159, 1160, 1161];
-/// Errors that mean that a disk is full.
-const FULL: [u16; 4] = [1021, 1114, 1026, 3];
+/// Errors that mean that a disk is full. MySQL gives 3664 if it has no room for a new table's definition.
+const FULL: [u16; 6] = [1021, 1114, 1026, 3, 3664, 3675];
 
 /// Whether an error means a full disk or tablespace. Error 1005 has the cause in its text.
 fn is_full(error: &ErrPacket) -> bool {
