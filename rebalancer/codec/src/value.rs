@@ -74,9 +74,27 @@ impl ColumnCodec {
             Self::String(charset) if charset != "binary" && !is_utf8(charset) => {
                 format!("CONVERT({column} USING binary)")
             }
-            Self::Json => shardline_model::sql::select_json(column),
+            // CONCAT returns NULL for a text above max_allowed_packet.
+            Self::Json => {
+                let text = shardline_model::sql::select_json(column);
+                format!("IFNULL({text}, IF({column} IS NULL, NULL, ''))")
+            }
             Self::Number | Self::Printed | Self::String(_) => column.to_owned(),
         }
+    }
+
+    /// Checks a selected value that will not be written at once, which would fail.
+    ///
+    /// # Errors
+    /// The server could not print it.
+    pub fn check(&self, value: Option<&[u8]>) -> Result<(), &'static str> {
+        // A zero byte separates the text from the list of its types.
+        if *self == Self::Json && value.is_some_and(|it| it.first().is_none_or(|it| *it == 0)) {
+            return Err(
+                "the text of a JSON value exceeds max_allowed_packet; raise that on the servers",
+            );
+        }
+        Ok(())
     }
 
     /// Appends the literal of a selected value; `None` is NULL. For JSON with a value that the

@@ -1,6 +1,7 @@
 //! The values inside a JSON document keep their types. Only MySQL has more than the text shows.
 
 use super::backup::{back_up, restore};
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
 use shardline_tests::{
@@ -159,4 +160,33 @@ async fn programs_build_and_read_documents_as_a_server_does() -> Result<()> {
     }
     ensure!(results[0] == results[1], "{results:?}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_document_that_mysql_cannot_print_fails_a_backup_and_a_dump() -> Result<()> {
+    let server = shardline_tests::server::mysql_tool("mysqld")?.display().to_string();
+    let config =
+        "apiVersion: shardline/v1\nshards: 1\nlocal:\n  options: [--max-allowed-packet=4M]\n";
+    let cluster =
+        UpCluster::start(&["--compute", "0", "--mariadbd", &server], Some(config)).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, j JSON)"])
+        .await?;
+    // Each control character is printed as six.
+    let text = "REPEAT(CHAR(1 USING utf8mb4), 1000000)";
+    for document in
+        [format!("JSON_ARRAY({text})"), format!("JSON_EXTRACT(JSON_ARRAY({text}), '$[0]')")]
+    {
+        sql::run(&mut client, &[format!("REPLACE INTO d.t VALUES (1, {document})")]).await?;
+        let report = ends_with(&cluster, 1, &["backup", "create"]).await?;
+        ensure!(report.contains("`d`.`t`: the text of a JSON value"), "{document}: {report}");
+    }
+
+    ends_with(&cluster, 0, &["backup", "archive", "set"]).await?;
+    wait::until("the dump fails", HANG, async || {
+        let shown = crate::operations::shardline(&cluster, &["backup", "archive", "show"]).await?;
+        ensure!(format!("{shown:?}").contains("the text of a JSON value"), "{shown:?}");
+        Ok(())
+    })
+    .await
 }

@@ -26,7 +26,7 @@ use shardline_tests::{UpCluster, rows, up::run_shardline};
 use std::{collections::BTreeMap, process::Output};
 
 /// Runs `shardline WORDS --dir <the cluster's>` to completion.
-async fn shardline(cluster: &UpCluster, words: &[&str]) -> Result<Output> {
+pub(crate) async fn shardline(cluster: &UpCluster, words: &[&str]) -> Result<Output> {
     let dir = cluster.dir();
     let mut all: Vec<std::ffi::OsString> = words.iter().map(Into::into).collect();
     all.extend(["--dir".into(), dir.into_os_string()]);

@@ -188,6 +188,16 @@ impl TableReader {
         let (written, all) = (self.columns.len(), self.encodings.len());
         session
             .each(conditions.join(" AND ").as_bytes(), |row| {
+                for (place, encoding) in self.encodings.iter().enumerate() {
+                    if let Encoding::Exact(codec) = encoding
+                        && let Err(reason) = codec.check(bytes(row, place))
+                    {
+                        return Err(OperationError::failed(
+                            "rows",
+                            format!("{}: {reason}", self.name),
+                        ));
+                    }
+                }
                 for (out, places) in [(&mut line, 0..written), (&mut generated, written..all)] {
                     out.clear();
                     out.push(b'(');

@@ -230,6 +230,9 @@ impl<S: Sink> RowWriter<'_, S> {
         let mut literals = Vec::with_capacity(row.len());
         let columns: Vec<_> = self.schema.stored_columns().collect();
         for (at, (column, value)) in columns.into_iter().zip(row).enumerate() {
+            let checked = column.codec.check(value.as_deref());
+            checked
+                .map_err(|it| self.control.failed(format!("{}: {it}", self.schema.qualified())))?;
             let long = value.as_ref().filter(|value| value.len() > PIECE_BYTES);
             let (Some(value), ColumnCodec::String(_)) = (long, &column.codec) else {
                 let is_empty_geometry =
