@@ -56,7 +56,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn rows_of_memory_tables_are_recovered() -> Result<()> {
+    async fn rows_of_memory_tables_and_odd_names_are_recovered() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;
         let setup = [
@@ -69,12 +69,20 @@ mod slow {
         json(&cluster, &["backup", "archive", "set", "--files"]).await?;
         let archive = cluster.dir().join("backups/archive");
         wait_until_archived(&archive).await?;
-        sql::run(&mut client, &["UPDATE d.cache SET n = 5", "INSERT INTO d.t VALUES (7)"]).await?;
+        let later = [
+            "UPDATE d.cache SET n = 5",
+            // The binlog tools print this name in a comment, unescaped.
+            "RENAME TABLE d.t TO d.`a\nb`",
+            "INSERT INTO d.`a\nb` VALUES (7)",
+        ];
+        sql::run(&mut client, &later).await?;
         wait_until_archived(&archive).await?;
 
         let recovered =
             UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
-        ensure!(sql::value(&mut recovered.connect().await?, "SELECT id FROM d.t").await? == "7");
+        ensure!(
+            sql::value(&mut recovered.connect().await?, "SELECT id FROM d.`a\nb`").await? == "7"
+        );
         Ok(())
     }
 }

@@ -31,6 +31,7 @@ pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> i
     // The statement so far, if it may have names in double quotes.
     let mut held = None::<Vec<u8>>;
     while text.read_until(b'\n', &mut line)? > 0 {
+        while !inside && is_open_table_map(&line) && text.read_until(b'\n', &mut line)? > 0 {}
         // Lines between statements are comments. MySQL's client would send them as statements,
         // which the server rejects inside a CREATE TABLE .. SELECT.
         if !inside && !line.starts_with(b"#") {
@@ -63,6 +64,15 @@ pub(super) fn without_accounts(mut text: impl BufRead, mut out: impl Write) -> i
     out.flush()
 }
 
+/// Whether this is the start of a comment on a table map, which a line break in a name has cut.
+fn is_open_table_map(line: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(line);
+    let end = text.trim_end().trim_end_matches(" (has triggers)");
+    text.starts_with('#')
+        && text.contains("\tTable_map: `")
+        && !end.trim_end_matches(|it: char| it.is_ascii_digit()).ends_with("` mapped to number ")
+}
+
 fn is_about_accounts(line: &[u8]) -> bool {
     let head = &line[..line.len().min(64)];
     let words: Vec<String> = String::from_utf8_lossy(head)
@@ -76,6 +86,18 @@ fn is_about_accounts(line: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_break_in_a_name_does_not_end_its_comment() {
+        let rows = "BINLOG '\nAA==\n'/*!*/;\n";
+        for end in ["7", "7 (has triggers)"] {
+            let log =
+                format!("#270102 \tTable_map: `d`.`a\nb\n` mapped to number {end}\n# at 9\n{rows}");
+            let mut out = Vec::new();
+            without_accounts(log.as_bytes(), &mut out).expect("copied");
+            assert_eq!(out, rows.as_bytes());
+        }
+    }
 
     #[test]
     fn only_statements_about_accounts_are_left_out() {
