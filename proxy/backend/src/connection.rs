@@ -2,6 +2,7 @@
 //! another session may reuse it. It runs the proxy's own small commands; the session queues and
 //! relays client commands through [`BackendConnection::wire`].
 
+mod confirm;
 mod restore;
 
 use crate::{
@@ -56,6 +57,7 @@ pub struct BackendConnection {
     capabilities: Capabilities,
     thread_id: u32,
     server_version: String,
+    is_mysql: bool,
     status: Status,
     condition: ResponseState,
     applied: SessionState,
@@ -100,6 +102,7 @@ impl BackendConnection {
             connection: opened.connection,
             capabilities: opened.capabilities,
             thread_id: opened.thread_id,
+            is_mysql: !opened.server_version.contains("MariaDB"),
             server_version: opened.server_version,
             status: opened.status,
             condition: ResponseState::Quiet,
@@ -335,6 +338,7 @@ impl BackendConnection {
     pub async fn query_ok(&mut self, sql: &[u8]) -> Result<OkPacket, BackendError> {
         self.send(Command::Query(sql)).await?;
         let ok = self.read_ok_and_end().await?;
+        self.confirm_commit().await?;
         Ok(ok)
     }
 

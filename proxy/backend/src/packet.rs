@@ -102,6 +102,9 @@ impl BackendConnection {
         if several && self.told.briefly {
             self.response_begins().queue_with(|out| Command::SetOption(MULTI_OFF).encode(out));
         }
+        if packet.may_commit() {
+            self.queue_confirmation();
+        }
     }
 
     /// Opens the HANDLER that a packet needs in advance: opening it between the packet and the
@@ -178,6 +181,9 @@ impl BackendConnection {
             self.response_resumes();
             self.read_option().await?;
             self.told.several = false;
+        }
+        if packet.may_commit() {
+            self.read_confirmation().await?;
         }
         match status {
             Some(status) => self.response_ended(status),

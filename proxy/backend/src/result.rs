@@ -67,7 +67,11 @@ impl BackendConnection {
         limits: TextLimits,
     ) -> Result<TextResult, BackendError> {
         self.send(Command::Query(sql)).await?;
-        self.read_rows(limits).await
+        let result = self.read_rows(limits).await?;
+        if result.columns.is_empty() {
+            self.confirm_commit().await?;
+        }
+        Ok(result)
     }
 
     /// Reads the rows of a statement that was sent.

@@ -170,7 +170,29 @@ impl Executor {
                 return Attempt::Lost(reason, RelayProgress::Nothing);
             }
         }
-        self.forward_answer(connection, run).await
+        self.forward_confirmed(connection, run).await
+    }
+
+    /// Like [`Self::forward_answer`], for a statement that may commit.
+    pub(crate) async fn forward_confirmed(
+        &mut self,
+        connection: &mut PooledConnection,
+        run: &SingleRun<'_>,
+    ) -> Attempt {
+        if !awaits_confirmation(run.traits, connection) {
+            return self.forward_answer(connection, run).await;
+        }
+        let held = SingleRun { held: true, ..*run };
+        let attempt = Box::pin(self.forward_answer(connection, &held)).await;
+        if matches!(&attempt, Attempt::Answered(it) if it.end.kind != EndKind::Err)
+            && let Err(error) = Box::pin(connection.confirm_commit()).await
+        {
+            return Attempt::Lost(
+                BackendFailure::from(error).into_reason(),
+                RelayProgress::Packets,
+            );
+        }
+        attempt
     }
 
     /// Whether the response can be forwarded without looking at each packet.
@@ -537,6 +559,11 @@ impl Executor {
             }
         }
     }
+}
+
+/// Whether the end of a statement's response must be held until its commit is confirmed.
+pub(crate) fn awaits_confirmation(traits: StatementTraits, connection: &BackendConnection) -> bool {
+    traits.writes && connection.needs_confirmation() && !connection.in_transaction()
 }
 
 /// Whether a query returned no rows but may have skipped some with OFFSET.

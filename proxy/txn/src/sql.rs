@@ -193,6 +193,11 @@ impl Packet {
         self.uses_handle
     }
 
+    /// Whether it may commit a transaction.
+    pub fn may_commit(&self) -> bool {
+        self.kinds.iter().any(|it| matches!(it, StatementRole::Commit | StatementRole::Decisive))
+    }
+
     /// The SQL text.
     pub fn sql(&self) -> &str {
         &self.sql

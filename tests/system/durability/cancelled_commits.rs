@@ -98,3 +98,61 @@ async fn kills_time_limits_and_disconnects_acknowledge_nothing() -> Result<()> {
     }
     group.checksums(0, "d.t").await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_acknowledges_nothing() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let mut group = ReplicatedCluster::start(config).await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1",
+        "CREATE TABLE d.other (id INT PRIMARY KEY) SINGLE ON s2",
+        "BEGIN",
+        "INSERT INTO d.t VALUES (100)",
+        "INSERT INTO d.other VALUES (100)",
+        "COMMIT",
+    ];
+    sql::run(&mut group.cluster.connect(0).await?, &setup).await?;
+    super::data_check::wait_until_forgotten(&group.cluster).await?;
+    let scripts: [&[&str]; 5] = [
+        &["INSERT INTO d.t VALUES (1)"],
+        &["UPDATE d.t SET id = 101 WHERE id + 0 = 100 LIMIT 1"],
+        &["BEGIN", "INSERT INTO d.t VALUES (200)", "COMMIT"],
+        &["BEGIN", "INSERT INTO d.t VALUES (300)", "INSERT INTO d.other VALUES (3)", "COMMIT"],
+        &["BEGIN", "INSERT INTO d.other VALUES (4)", "INSERT INTO d.t VALUES (400)", "COMMIT"],
+    ];
+    let mut clients = Vec::new();
+    for script in scripts {
+        let mut client = group.cluster.connect(0).await?;
+        // Gap locks would keep the others from reaching their commits.
+        let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
+        sql::run(&mut client, &[&[level], &script[..script.len() - 1]].concat()).await?;
+        clients.push((client, script[script.len() - 1]));
+    }
+    let primary = group.server(0, 0).options();
+    for replica in [1, 2] {
+        group.server(0, replica).kill().await?;
+    }
+
+    let commits = Vec::from_iter(
+        clients
+            .into_iter()
+            .map(|(mut client, sql)| tokio::spawn(async move { client.query_drop(sql).await })),
+    );
+    let waiting = "SELECT id FROM information_schema.processlist WHERE state RLIKE 'semi-sync|commit' \
+                   AND info RLIKE '^(INSERT INTO d|UPDATE d|COMMIT)'";
+    wait::until("the commits wait", HANG, || async {
+        let found = sql::rows(&mut sql::connect(primary.clone()).await?, waiting).await?;
+        ensure!(found.len() >= scripts.len(), "{found:?}");
+        Ok(())
+    })
+    .await?;
+    sql::run(&mut sql::connect(primary).await?, &["SHUTDOWN"]).await?;
+    let mut errors = Vec::new();
+    for commit in commits {
+        errors.push(commit.await?.err().and_then(|error| sql::error_number(&error)));
+    }
+    // The outcome is unknown, unless s1 had only a branch, which is then compensated.
+    ensure!(errors == [1158, 1158, 1180, 1180, 1213].map(Some), "{errors:?}");
+    Ok(())
+}

@@ -50,9 +50,7 @@ impl BackendConnection {
         });
         let wanted = kept.as_ref().unwrap_or(wanted);
         // The proxy's own statements have other settings than the client's, also inside a transaction.
-        let is_restricted = self.in_transaction()
-            && self.applied != *wanted
-            && !self.server_version().contains("MariaDB");
+        let is_restricted = self.is_mysql && self.in_transaction() && self.applied != *wanted;
         let closest = is_restricted.then(|| wanted.within_transaction(&self.applied)).flatten();
         let wanted = closest.as_ref().unwrap_or(wanted);
         let mut restore = diff(&self.applied, wanted)

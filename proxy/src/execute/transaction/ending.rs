@@ -56,10 +56,14 @@ impl Executor {
     pub(super) async fn finish_plainly(&mut self, finish: &TransactionEnd) -> Result<(), Failure> {
         let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();
         let mut outcome = Ok(());
+        let commits = |shard| finish.verb == Verb::Commit && finish.writers.contains(&shard);
         for shard in finish.readers.iter().chain(&finish.writers).copied() {
             let Some(mut connection) = self.branches.take(shard) else { continue };
             let sql = finish.verb.sql();
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
+            if commits(shard) {
+                connection.queue_confirmation();
+            }
             let flushed = connection.flush().await;
             match flushed {
                 Ok(()) => sent.push(connection),
@@ -70,7 +74,11 @@ impl Executor {
         }
         for mut connection in sent {
             let shard = connection.shard();
-            match read_ok(&mut connection).await {
+            let mut answer = read_ok(&mut connection).await;
+            if commits(shard) && matches!(answer, Ok(Ok(_))) {
+                answer = connection.read_confirmation().await.and(answer);
+            }
+            match answer {
                 Ok(Ok(ok)) if finish.verb == Verb::Rollback && ok.warnings > 0 => {
                     self.warn_of_incomplete_rollback()
                 }

@@ -225,7 +225,7 @@ impl Executor {
             Ok::<_, BackendFailure>(())
         };
         match sent.await {
-            Ok(()) => self.forward_answer(connection, run).await,
+            Ok(()) => self.forward_confirmed(connection, run).await,
             Err(BackendFailure::Told(error)) => Attempt::ServerError(error),
             Err(BackendFailure::Lost(reason)) => Attempt::Lost(reason, RelayProgress::Nothing),
         }

@@ -7,7 +7,7 @@ use crate::{
     execute::{
         Position,
         relay::{ActiveRelay, FastPathResult, Relay, RelayFailure, RelayProgress},
-        single::{Attempt, SingleRun, is_beyond_rows},
+        single::{Attempt, SingleRun, awaits_confirmation, is_beyond_rows},
         statement::{Statement, outgoing},
         transaction::{Access, BranchAction, BranchStatus, write_set::WriteSetEntry},
     },
@@ -82,9 +82,10 @@ impl Session {
                 None => self.exec.shared.pools.try_checkout(shard, self.exec.wanted())?,
             },
         };
-        let needs_check = note.filter(|_| !is_transactional && traits.writes).is_some_and(|note| {
-            !self.exec.begin_unchecked(&connection, traits, &note.check(shard))
-        });
+        let needs_check = awaits_confirmation(traits, &connection)
+            || note.filter(|_| !is_transactional && traits.writes).is_some_and(|note| {
+                !self.exec.begin_unchecked(&connection, traits, &note.check(shard))
+            });
         if needs_check || !self.queue_fast_path(&mut connection, single, statement) {
             // Nothing was sent.
             self.exec.client.confirm_now();
