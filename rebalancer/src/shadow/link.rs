@@ -202,6 +202,11 @@ impl ShardLink {
             }
         };
         session.run(WHAT, WRITING.as_bytes()).await?;
+        if let Some(database) = &job.settings.database {
+            // A default may call DATABASE(), which MariaDB may evaluate when it opens the table.
+            // The database may have been dropped since.
+            let _ = session.one(WHAT, &format!("USE {}", quote_identifier(database))).await;
+        }
         let names = table_names(&job, direction);
         let identity = mapping.identity.iter().map(|column| column.source.clone()).collect();
         let source = read_table(&mut session, &names[0], identity).await?;
@@ -219,10 +224,6 @@ impl ShardLink {
             Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
         };
         let conversion = read_conversion(&mut session, &job, &names, mapping, mode).await?;
-        if let Some(database) = &job.settings.database {
-            // A default may call DATABASE(). The database may have been dropped since.
-            let _ = session.one(WHAT, &format!("USE {}", quote_identifier(database))).await;
-        }
         session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         if direction == Direction::Forward

@@ -299,3 +299,21 @@ async fn extra_rows_and_days_of_other_zones_stop_the_cutover() -> Result<()> {
     ensure!(outcome.contains("column 'day' in row id=7"), "{outcome}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_fills_a_new_column_with_the_default_database() -> Result<()> {
+    let cluster =
+        shardline_tests::UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let statements = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1), (2), (3), (4)",
+        "ALTER TABLE t ADD name VARCHAR(99) DEFAULT (CONCAT(DATABASE(), LEFT(UUID(), 0)))",
+    ];
+    sql::run(&mut client, &statements).await?;
+    let names = sql::rows(&mut client, "SELECT name FROM t").await?;
+    ensure!(names == [["d"]; 4], "{names:?}");
+    Ok(())
+}
