@@ -106,6 +106,8 @@ async fn a_shutdown_acknowledges_nothing() -> Result<()> {
     let setup = [
         "CREATE DATABASE d",
         "CREATE TABLE d.t (id INT PRIMARY KEY) SINGLE ON s1",
+        "CREATE TABLE d.scanned (id INT PRIMARY KEY) SINGLE ON s1",
+        "INSERT INTO d.scanned VALUES (1)",
         "CREATE TABLE d.other (id INT PRIMARY KEY) SINGLE ON s2",
         "BEGIN",
         "INSERT INTO d.t VALUES (100)",
@@ -116,7 +118,7 @@ async fn a_shutdown_acknowledges_nothing() -> Result<()> {
     super::data_check::wait_until_forgotten(&group.cluster).await?;
     let scripts: [&[&str]; 5] = [
         &["INSERT INTO d.t VALUES (1)"],
-        &["UPDATE d.t SET id = 101 WHERE id + 0 = 100 LIMIT 1"],
+        &["UPDATE d.scanned SET id = id + 1"],
         &["BEGIN", "INSERT INTO d.t VALUES (200)", "COMMIT"],
         &["BEGIN", "INSERT INTO d.t VALUES (300)", "INSERT INTO d.other VALUES (3)", "COMMIT"],
         &["BEGIN", "INSERT INTO d.other VALUES (4)", "INSERT INTO d.t VALUES (400)", "COMMIT"],
@@ -124,9 +126,7 @@ async fn a_shutdown_acknowledges_nothing() -> Result<()> {
     let mut clients = Vec::new();
     for script in scripts {
         let mut client = group.cluster.connect(0).await?;
-        // Gap locks would keep the others from reaching their commits.
-        let level = "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED";
-        sql::run(&mut client, &[&[level], &script[..script.len() - 1]].concat()).await?;
+        sql::run(&mut client, &script[..script.len() - 1]).await?;
         clients.push((client, script[script.len() - 1]));
     }
     let primary = group.server(0, 0).options();
