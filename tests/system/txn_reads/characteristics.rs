@@ -69,11 +69,12 @@ async fn expect_defaults(bank: &Bank, client: &mut Conn) -> Result<()> {
         reader.query_drop("BEGIN").await?;
         ensure!(value_of(reader, key).await? == before);
     }
-    let change = format!("UPDATE d.t SET v = v + 1 WHERE id = {key}");
-    direct.query_drop(&change).await?;
+    let change = |key| format!("UPDATE d.t SET v = v + 1 WHERE id = {key}");
+    direct.query_drop(change(key)).await?;
     for reader in readers {
         ensure!(value_of(reader, key).await? == before, "the read was not repeatable");
-        sql::run(reader, &[&change, "ROLLBACK"]).await?;
+        // With innodb_snapshot_isolation, a server rejects a write to the changed row.
+        sql::run(reader, &[&change(bank.keys[0][1]), "ROLLBACK"]).await?;
     }
     Ok(())
 }
