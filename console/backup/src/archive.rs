@@ -33,13 +33,13 @@ pub mod archiver;
 pub mod generation;
 pub mod mirror;
 
-mod accounts;
 mod binlog_window;
 mod consistent_cut;
 pub mod fetch;
 mod files;
 mod large_statements;
 pub mod lifted_constraints;
+mod replay_script;
 mod server_programs;
 mod shard_load;
 mod unresolved;

@@ -74,15 +74,23 @@ mod slow {
             // The binlog tools print this name in a comment, unescaped.
             "RENAME TABLE d.t TO d.`a\nb`",
             "INSERT INTO d.`a\nb` VALUES (7)",
+            "CREATE TABLE d.`a`` mapped to number 7\nDROP DATABASE d;\n#` (id INT PRIMARY KEY) \
+             COMMENT '/*!*/;\n#'",
+            "INSERT INTO d.`a`` mapped to number 7\nDROP DATABASE d;\n#` VALUES (8)",
         ];
         sql::run(&mut client, &later).await?;
         wait_until_archived(&archive).await?;
 
         let recovered =
             UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
-        ensure!(
-            sql::value(&mut recovered.connect().await?, "SELECT id FROM d.`a\nb`").await? == "7"
-        );
+        let mut client = recovered.connect().await?;
+        for (query, expected) in [
+            ("SELECT id FROM d.`a\nb`", "7"),
+            ("SELECT id FROM d.`a`` mapped to number 7\nDROP DATABASE d;\n#`", "8"),
+            ("SELECT n FROM d.cache", "5"),
+        ] {
+            ensure!(sql::value(&mut client, query).await? == expected, "{query}");
+        }
         Ok(())
     }
 }

@@ -1,13 +1,13 @@
 //! Loads one shard's dump into a new server, and replays its binlog there. Blocks the thread.
 
 use super::{
-    accounts::without_accounts,
     directory::ArchiveDir,
     large_statements::split,
     lifted_constraints::{Lifted, PendingDdl, discard_load, lift, locate, review_indexes},
     log_file::{files_after, start},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
+    replay_script::write_script,
     tools::{LoginFile, Tool, Toolset},
 };
 use crate::{logical::session::Session, server_dump::block_on};
@@ -205,7 +205,7 @@ impl ShardLoad {
                 b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
             )?;
             if let Some(text) = text {
-                without_accounts(text, BufWriter::with_capacity(1 << 20, &mut stdin))?;
+                write_script(text, BufWriter::with_capacity(1 << 20, &mut stdin), kit.dialect)?;
             }
             match kit.dialect {
                 Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),
