@@ -12,7 +12,9 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{Incarnation, ShardId},
 };
-use shardline_tests::{Server, server, sql, wait};
+use shardline_tests::{
+    ClusterConfig, Server, groups::ReplicatedCluster, server, sql, timing::HANG, wait,
+};
 use shardline_txn::sql as packets;
 use shardline_txn_driver::{
     account::account_name,
@@ -324,4 +326,35 @@ async fn a_server_without_binlog_serves_and_is_not_ready() -> Result<()> {
     let reason = proxy.not_ready().await?;
     ensure!(reason.contains("log_bin"), "{reason}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_account_statement_waits_for_replicas_that_hang() -> Result<()> {
+    let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let mut group = ReplicatedCluster::start(config).await?;
+    let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
+    sql::run(&mut group.cluster.connect(0).await?, &setup).await?;
+    for replica in [1, 2] {
+        group.server(0, replica).process()?.freeze()?;
+    }
+    let proxy = Proxy::new(group.server(0, 0), true);
+    proxy.setup.begin(Incarnation(1 << 20))?;
+    ensure!(proxy.session().await.is_err());
+
+    for replica in [1, 2] {
+        group.server(0, replica).kill().await?;
+    }
+    let created =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'CREATE USER%'";
+    let count = async { sql::value(&mut group.server(0, 0).connect().await?, created).await };
+    ensure!(tokio::time::timeout(HANG, count).await.context("logins are blocked")?? == "0");
+    for replica in [1, 2] {
+        group.server(0, replica).restart().await?;
+    }
+    wait::until("the shard commits again", HANG, || async {
+        sql::run(&mut group.cluster.connect(0).await?, &["REPLACE INTO d.t VALUES (1)"]).await
+    })
+    .await?;
+    group.wait_redundant().await?;
+    group.checksums(0, "d.t, _shardline.schema_version").await.map(drop)
 }

@@ -28,6 +28,9 @@ const NEEDS_ROWS: u16 = 1665;
 const ACKNOWLEDGING: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
      ('Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients', \
      'Rpl_semi_sync_master_status', 'Rpl_semi_sync_master_clients')";
+/// Commits two logged row changes that undo each other: the row 1 becomes 0, and then 1 again.
+const LOGGED_NO_OP: &str = "INSERT INTO _shardline.schema_version VALUES (1), (0) \
+     ON DUPLICATE KEY UPDATE version = 1 - version";
 /// Polling interval while waiting for a replica.
 const LISTENERS_PAUSE: Duration = Duration::from_millis(20);
 /// Transient errors, unrelated to privileges: lock waits, deadlocks, a full or stopping server.
@@ -53,7 +56,7 @@ impl SetupSteps<'_> {
     pub(super) async fn run(mut self) -> Result<(Option<String>, Option<String>), StepError> {
         // Retried DDL that waits for a replica would pile up, and lock out that replica's rebuild.
         let version = match wait_for_replica(self.connection).await {
-            Ok(()) => create_tables(self.connection).await,
+            Ok(_) => create_tables(self.connection).await,
             Err(error) => Err(error),
         };
         let version =
@@ -237,16 +240,29 @@ pub(super) async fn run_account_statement(
     connection: &mut ControlConnection,
     sql: &str,
 ) -> Result<TextResult, ControlError> {
-    wait_for_replica(connection).await?;
+    // A replica that hangs is still connected. Only a commit shows that it acknowledges.
+    if wait_for_replica(connection).await? == SemiSync::Connected {
+        connection.query(LOGGED_NO_OP).await?;
+    }
     connection.query(sql).await
 }
 
-async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), ControlError> {
+/// Whether a primary's commits wait for a replica, and have one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SemiSync {
+    Off,
+    NoReplica,
+    Connected,
+}
+
+async fn wait_for_replica(connection: &mut ControlConnection) -> Result<SemiSync, ControlError> {
     let deadline = Instant::now() + CONTROL_TIMEOUT;
     let holder = format!("SELECT IS_USED_LOCK('{RECONNECT_LOCK}')");
-    while lacks_semi_sync_replica(connection).await?
-        || first(connection.query(&holder).await?).is_some()
-    {
+    loop {
+        let state = semi_sync(connection).await?;
+        if state != SemiSync::NoReplica && first(connection.query(&holder).await?).is_none() {
+            return Ok(state);
+        }
         if Instant::now() >= deadline {
             return Err(ControlError::Unreachable(
                 "no semisynchronous replica is connected to acknowledge commits".into(),
@@ -254,11 +270,9 @@ async fn wait_for_replica(connection: &mut ControlConnection) -> Result<(), Cont
         }
         tokio::time::sleep(LISTENERS_PAUSE).await;
     }
-    Ok(())
 }
 
-/// Whether semi-sync is on and no replica is connected.
-async fn lacks_semi_sync_replica(connection: &mut ControlConnection) -> Result<bool, ControlError> {
+async fn semi_sync(connection: &mut ControlConnection) -> Result<SemiSync, ControlError> {
     let status = texts(connection.query(ACKNOWLEDGING).await?);
     let says = |name: &str, value: &str| {
         status.iter().any(|row| {
@@ -267,11 +281,12 @@ async fn lacks_semi_sync_replica(connection: &mut ControlConnection) -> Result<b
         })
     };
     if !says("_status", "ON") {
-        return Ok(false);
+        return Ok(SemiSync::Off);
     }
     // A supervisor that ends waiting commits counts as a client, but does not register as a replica.
-    Ok(says("_clients", "0")
-        || one_of(connection, &crate::ready::REPLICAS).await.is_ok_and(|it| it.is_empty()))
+    let has_none = says("_clients", "0")
+        || one_of(connection, &crate::ready::REPLICAS).await.is_ok_and(|it| it.is_empty());
+    Ok(if has_none { SemiSync::NoReplica } else { SemiSync::Connected })
 }
 
 /// Creates the `_shardline` tables, or applies their missing versions, and returns the resulting
