@@ -18,7 +18,7 @@ pub use anchored::with_declared_types;
 pub use context::Destination;
 pub use digits::with_digits;
 pub use integer_expr::IntegerExpr;
-pub use json_types::with_json_types;
+pub use json_types::{derived_with_json_types, with_json_types};
 pub use kind::{Charset, NativeValues, VariableType};
 pub use outline::{Outline, ProgramSql, TransactionControl};
 pub use read::{read, read_call};

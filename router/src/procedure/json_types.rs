@@ -49,6 +49,25 @@ pub fn with_json_types(
     Some(Splicer { pieces: &pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
+/// Like [`with_json_types`], for a query of any form that has `width` columns. Its rows may return
+/// in another order.
+pub fn derived_with_json_types(
+    sql: &[u8],
+    mode: SqlMode,
+    width: usize,
+    columns: &[(usize, Option<String>)],
+) -> Option<Vec<u8>> {
+    let pieces = Pieces::of(sql, mode).ok().filter(|it| !has_side_effects(it))?;
+    let name = |at: usize| format!("`value {at}`");
+    let names = Vec::from_iter((0..width).map(name)).join(",");
+    let types = Vec::from_iter(columns.iter().map(|(at, _)| json_types(&name(*at)))).join(",");
+    let query =
+        Splicer { pieces: &pieces, edits: Vec::new().into(), params: None }.text(0..pieces.len());
+    let head = format!("WITH `json rows` ({names}) AS (");
+    let tail = format!("\n) SELECT {names},{types} FROM `json rows`");
+    Some([head.as_bytes(), &query, tail.as_bytes()].concat())
+}
+
 /// The argument of JSON_TABLE may have no subquery or aggregate.
 fn of_expression(value: &str) -> String {
     format!(

@@ -99,6 +99,20 @@ async fn every_copy_keeps_the_types() -> Result<()> {
         check(table, statement).await?;
     }
 
+    for query in [
+        "SELECT DISTINCT j FROM t",
+        "WITH c AS (SELECT j FROM t) SELECT * FROM c",
+        "SELECT j FROM t WHERE id = 2 UNION ALL SELECT j FROM t WHERE id = 3",
+        "SELECT FIRST_VALUE(j) OVER (ORDER BY id) FROM t",
+    ] {
+        let create = format!(
+            "CREATE PROCEDURE fetched() BEGIN DECLARE v JSON; DECLARE c CURSOR FOR {query}; \
+             OPEN c; FETCH c INTO v; INSERT INTO audit VALUES (v); END"
+        );
+        sql::run(&mut client, &[&create, "CALL fetched()", "DROP PROCEDURE fetched"]).await?;
+        check("audit", query).await?;
+    }
+
     // A backup's query must stream from the shards.
     let query =
         format!("EXPLAIN SHARDING SELECT {} FROM t", shardline_model::sql::select_json("j"));
