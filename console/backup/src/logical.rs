@@ -18,6 +18,7 @@ pub(crate) mod worker_pool;
 
 mod slice;
 pub mod snapshot;
+mod table_reader;
 
 mod counters;
 pub mod definitions;

@@ -166,3 +166,61 @@ async fn recorded_backups_restore() -> Result<()> {
     }
     Ok(())
 }
+
+mod slow {
+    use super::{back_up, restore};
+    use anyhow::{Result, ensure};
+    use shardline_tests::{UpCluster, sql};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn large_tables_are_read_in_slices_of_any_key() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+        let ranges = "SHARD BY RANGE (k) (VALUES LESS THAN ('2020-06-01') ON s2, \
+                      VALUES LESS THAN (MAXVALUE) ON s1)";
+        let tables = [
+            (
+                "names",
+                "VARCHAR(9) CHARSET latin1",
+                "CONCAT(ELT(1 + n % 3, 'é', 'E', 'z'), n)",
+                "SHARD BY HASH (k)",
+            ),
+            ("times", "DATETIME(3)", "'2020-01-01 00:00:00.5' + INTERVAL n DAY", ranges),
+            ("bytes", "BINARY(16)", "UNHEX(MD5(n))", "SINGLE ON s2"),
+        ];
+        let numbers = Vec::from_iter((0..360).map(|it| format!("({it})"))).join(",");
+        let fill = format!("INSERT INTO numbers VALUES {numbers}");
+        sql::run(&mut client, &["CREATE TABLE numbers (n INT PRIMARY KEY) BROADCAST", &fill])
+            .await?;
+        let mut sums = Vec::new();
+        for (name, kind, key, clause) in tables {
+            let setup = [
+                format!("CREATE TABLE {name} (k {kind} PRIMARY KEY, v LONGBLOB) {clause}"),
+                format!("INSERT INTO {name} SELECT {key}, REPEAT(MD5(n), 6400) FROM numbers"),
+                format!("ANALYZE TABLE {name}"),
+            ];
+            sql::run(&mut client, &setup).await?;
+            let sum = format!("SELECT COUNT(*), SUM(CRC32(k) ^ CRC32(v)) FROM d.{name}");
+            sums.push((sql::rows(&mut client, &sum).await?, sum));
+        }
+
+        let id = back_up(&cluster, &[]).await?;
+        let manifest =
+            std::fs::read(cluster.dir().join("backups").join(&id).join("manifest.json"))?;
+        let manifest: serde_json::Value = serde_json::from_slice(&manifest)?;
+        for (name, ..) in tables {
+            let mut entries = manifest["tables"].as_array().into_iter().flatten();
+            let parts = entries.find(|it| it["name"] == name).and_then(|it| it["parts"].as_array());
+            // The limit of a file would leave a first one of 64 MiB.
+            let is_small = |it: &serde_json::Value| it["text_bytes"].as_u64() < Some(60 << 20);
+            ensure!(parts.is_some_and(|it| it.len() > 1 && it.iter().all(is_small)), "{parts:?}");
+        }
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        restore(&cluster, &[&id], &[]).await?;
+        for (before, sum) in sums {
+            ensure!(sql::rows(&mut client, &sum).await? == before, "{sum}");
+        }
+        Ok(())
+    }
+}

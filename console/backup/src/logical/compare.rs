@@ -5,17 +5,18 @@ use super::{
     manifest::Manifest,
     progress::Progress,
     session::Session,
-    slice::{Slice, TableReader},
+    slice::{SliceQueue, TableSize},
+    table_reader::TableReader,
     target::Target,
     worker_pool::WorkerPool,
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 struct Comparison {
     tables: Vec<TableReader>,
-    slices: Mutex<VecDeque<(usize, Slice)>>,
+    slices: SliceQueue,
     found: Mutex<Vec<RowChecksum>>,
     progress: Arc<Progress>,
 }
@@ -35,23 +36,12 @@ pub async fn compare(
     let catalog = target.catalog().await?;
     let readings = manifest.tables.iter().map(|entry| TableReader::of(entry, manifest, &catalog));
     let tables: Vec<TableReader> = readings.collect::<Result<_, _>>()?;
-    let (login, entries) = (target.login.clone(), manifest.tables.clone());
-    let planned = crew.run(async move {
-        let mut session = Session::open(&login).await?;
-        let mut slices = VecDeque::new();
-        for (place, (entry, reading)) in entries.iter().zip(&tables).enumerate() {
-            let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
-            let cut = reading.slices(&mut session, bytes).await?;
-            slices.extend(cut.into_iter().map(|slice| (place, slice)));
-        }
-        session.close().await;
-        Ok((tables, slices))
-    });
-    let (tables, slices) = planned.await?;
+    let slices =
+        SliceQueue::new(target, tables.iter().zip(manifest.tables.iter().map(TableSize::of)));
     let comparison = Arc::new(Comparison {
         found: Mutex::new(vec![RowChecksum::default(); tables.len()]),
         tables,
-        slices: Mutex::new(slices),
+        slices,
         progress: progress.clone(),
     });
     let all = (0..workers.max(1)).map(|_| comparison.clone().run(target.login.clone()));
@@ -70,10 +60,8 @@ pub async fn compare(
 impl Comparison {
     async fn run(self: Arc<Self>, login: super::session::Login) -> Result<(), OperationError> {
         let mut session = Session::open(&login).await?;
-        loop {
-            let next = self.slices.lock().pop_front();
-            let Some((table, slice)) = next else { break };
-            let content = self.tables[table].content(&mut session, slice).await?;
+        while let Some((table, slice)) = self.slices.next().await? {
+            let content = self.tables[table].content(&mut session, &slice).await?;
             self.progress.count(content.rows, 0);
             self.found.lock()[table].join(content);
         }

@@ -10,8 +10,9 @@ use super::{
     row_inclusion::{RowInclusion, Side},
     row_values::split_generated,
     session::Session,
-    slice::TableReader,
+    slice::{SliceQueue, TableSize},
     store::StoredBackup,
+    table_reader::TableReader,
     target::Target,
     worker_pool::WorkerPool,
 };
@@ -121,9 +122,9 @@ async fn check_tables(
         let entry = entry.ok_or_else(used)?;
         let reader = TableReader::of(entry, &backup.manifest, &catalog)?;
         let mut inclusion = backup_rows(backup, entry)?;
-        let bytes = entry.parts.iter().map(|part| part.text_bytes).sum();
+        let slices = SliceQueue::new(target, [(&reader, TableSize::of(entry))]);
         let mut rows = 0;
-        for slice in reader.slices(&mut session, bytes).await? {
+        while let Some((_, slice)) = slices.next().await? {
             let check = |row: &[u8]| {
                 rows += 1;
                 if rows > entry.content.rows {
@@ -132,7 +133,7 @@ async fn check_tables(
                 add_row(&mut inclusion, Side::Subset, entry, row)?;
                 progress.check()
             };
-            reader.rows(&mut session, slice, check).await?;
+            reader.rows(&mut session, &slice, check).await?;
         }
         if !inclusion.holds().map_err(temporary_file_error)? {
             return Err(used());

@@ -19,8 +19,8 @@ use super::{
     progress::Progress,
     replace::{self, Replacement},
     session::{Login, Session},
-    slice::TableReader,
     store::StoredBackup,
+    table_reader::TableReader,
     target::Target,
     zones,
 };

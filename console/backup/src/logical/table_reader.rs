@@ -1,5 +1,4 @@
-//! Splits a large table into ranges of its first primary key column, if that is an integer, so that
-//! several sessions can share the table and no query runs for long.
+//! Reads a table's rows through a proxy, in the text encoding of a backup.
 
 use super::{
     checksum::RowChecksum,
@@ -14,11 +13,12 @@ use shardline_model::{
     catalog::{Catalog, Table},
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_replicate::{
+    chunk::KeyedTable,
+    key::{KeyColumns, KeyRange},
+};
 use std::sync::Arc;
 
-/// Target size of a slice, based on the servers' estimates.
-const SLICE_BYTES: u64 = 32 << 20;
-const SLICES_MAX: u64 = 4_096;
 /// The `ROW END` of a current row, before and since MariaDB 11.5.
 const END_OF_TIME: [&[u8]; 2] = [b"2038-01-19 03:14:07.999999", b"2106-02-07 06:28:15.999999"];
 /// What a backup has in its place, so that the row is current on either.
@@ -65,14 +65,11 @@ pub(super) struct TableReader {
     columns: Vec<String>,
     /// The encodings of those, and then of the stored generated columns.
     encodings: Vec<Encoding>,
-    /// The query for all rows, which ends in a WHERE clause.
-    select: String,
-    /// The first primary key column, if it is an integer.
-    key: Option<String>,
+    /// The select list, and the FROM and WHERE clauses for all rows.
+    selected: String,
+    from: String,
+    key: Option<KeyColumns>,
 }
-
-/// A half-open key range. `None` means unbounded.
-pub(super) type Slice = (Option<i128>, Option<i128>);
 
 impl TableReader {
     /// Derives the SQL for one of the manifest's tables, from the types in the catalog.
@@ -115,15 +112,16 @@ impl TableReader {
             _ => "WHERE TRUE".to_owned(),
         };
         let name = quote_qualified(&table.database, &table.name);
-        let select = format!("SELECT {selected} FROM {name} {rows}");
-        let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY");
-        let first = primary.and_then(|key| table.column(key.columns.first()?));
-        let is_integer = |kind: &str| {
-            kind.contains("int") && ColumnCodec::of_type(kind, "") == Some(ColumnCodec::Number)
-        };
-        let key =
-            first.filter(|it| is_integer(&it.column_type)).map(|it| quote_identifier(&it.name));
-        Ok(Self { table: table.clone(), name, columns, encodings, select, key })
+        let from = format!("FROM {name} {rows}");
+        Ok(Self {
+            table: table.clone(),
+            name,
+            columns,
+            encodings,
+            selected,
+            from,
+            key: slice_key(table),
+        })
     }
 
     /// Fails if its name, or a column's, now denotes another. A snapshot reads that without an error.
@@ -153,41 +151,31 @@ impl TableReader {
         }
     }
 
-    /// Splits the table into slices, given its estimated size in `bytes`.
-    pub(super) async fn slices(
-        &self,
-        session: &mut Session,
-        bytes: u64,
-    ) -> Result<Vec<Slice>, OperationError> {
-        let count = (bytes / SLICE_BYTES).min(SLICES_MAX);
-        let Some(key) = self.key.as_ref().filter(|_| count > 1) else {
-            return Ok(vec![(None, None)]);
-        };
-        let ends = format!("SELECT MIN({key}), MAX({key}) FROM {}", self.name);
-        let ends = session.texts(&ends).await?;
-        let end = |place: usize| ends.first()?.get(place)?.parse::<i128>().ok();
-        Ok(match (end(0), end(1)) {
-            (Some(first), Some(last)) => cut(first, last, count),
-            _ => vec![(None, None)],
-        })
+    /// The key by which the table can be read in slices.
+    pub(super) fn slice_key(&self) -> Option<(&Table, KeyedTable)> {
+        Some((&self.table, KeyedTable::by_primary_key(&self.name, self.key.clone()?)))
+    }
+
+    /// Counts the rows, without the bounds of any slice.
+    pub(super) async fn count(&self, session: &mut Session) -> Result<u64, OperationError> {
+        let rows = session.texts(&format!("SELECT COUNT(*) {}", self.from)).await?;
+        let count = rows.first().and_then(|row| row.first()?.parse().ok());
+        count.ok_or_else(|| OperationError::failed("rows", format!("cannot count {}", self.name)))
     }
 
     /// Streams the rows of a slice to `each`, in the backup's text encoding.
     pub(super) async fn rows(
         &self,
         session: &mut Session,
-        slice: Slice,
+        slice: &KeyRange,
         mut each: impl FnMut(&[u8]) -> Result<(), OperationError>,
     ) -> Result<(), OperationError> {
-        let mut conditions = vec![self.select.clone()];
-        if let Some(key) = &self.key {
-            conditions.extend(slice.0.map(|from| format!("{key} >= {from}")));
-            conditions.extend(slice.1.map(|until| format!("{key} < {until}")));
-        }
+        let within = self.key.as_ref().map_or("TRUE".to_owned(), |key| key.within(slice));
+        let query = format!("SELECT {} {} AND {within}", self.selected, self.from);
         let (mut line, mut generated) = (Vec::new(), Vec::new());
         let (written, all) = (self.columns.len(), self.encodings.len());
         session
-            .each(conditions.join(" AND ").as_bytes(), |row| {
+            .each(query.as_bytes(), |row| {
                 for (place, encoding) in self.encodings.iter().enumerate() {
                     if let Encoding::Exact(codec) = encoding
                         && let Err(reason) = codec.check(bytes(row, place))
@@ -219,7 +207,7 @@ impl TableReader {
     pub(super) async fn content(
         &self,
         session: &mut Session,
-        slice: Slice,
+        slice: &KeyRange,
     ) -> Result<RowChecksum, OperationError> {
         let mut content = RowChecksum::default();
         self.rows(session, slice, |row| {
@@ -231,33 +219,16 @@ impl TableReader {
     }
 }
 
-/// Splits a range into up to `count` even slices. The outer ones are unbounded, to cover all keys.
-fn cut(first: i128, last: i128, count: u64) -> Vec<Slice> {
-    let width = (last - first) / i128::from(count.max(1)) + 1;
-    let mut bounds = Vec::new();
-    let mut bound = first + width;
-    while bound <= last {
-        bounds.push(Some(bound));
-        bound += width;
-    }
-    let from = std::iter::once(None).chain(bounds.iter().copied());
-    from.zip(bounds.iter().copied().chain([None])).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_key_is_in_one_slice() {
-        for (first, last, count) in
-            [(1, 100, 4), (-7, 3, 3), (5, 5, 9), (0, i128::from(u64::MAX), 4_096)]
-        {
-            let slices = cut(first, last, count);
-            assert!(slices.len() as u64 <= count, "{slices:?}");
-            assert_eq!((slices[0].0, slices[slices.len() - 1].1), (None, None));
-            assert!(slices.windows(2).all(|two| two[0].1.is_some() && two[0].1 == two[1].0));
-        }
-        assert_eq!(cut(1, 100, 2), [(None, Some(51)), (Some(51), None)]);
-    }
+/// The first primary key column, if an index orders its whole values as they compare. Whether a bound
+/// on a NO PAD string does depends on its neighbours, which may be on another shard.
+fn slice_key(table: &Table) -> Option<KeyColumns> {
+    let primary = table.unique_keys.first().filter(|key| key.name == "PRIMARY")?;
+    let column = table.column(primary.columns.first()?)?;
+    let collation = column.collation.as_deref().unwrap_or("");
+    let codec = ColumnCodec::of_type(&column.column_type, collation)?;
+    let mut prefixes = table.details.iter().flat_map(|it| &it.constraints.prefixes);
+    let is_prefix =
+        prefixes.any(|(key, lengths)| *key == primary.name && lengths.first() > Some(&0));
+    (!is_prefix && !collation.contains("nopad"))
+        .then(|| KeyColumns::from_iter([(column.name.clone(), codec)]))
 }

@@ -3,13 +3,14 @@
 use super::{
     configuration, definitions,
     encryption::Recipients,
-    manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry},
+    manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry, TableEntry},
     part::PartWriter,
     progress::Progress,
     session::Session,
-    slice::{Slice, TableReader},
+    slice::{SliceQueue, TableSize},
     snapshot::ConsistentSnapshot,
     store::{DraftBackup, Store},
+    table_reader::TableReader,
     tables,
     target::Target,
     worker_pool::{WORKERS_MAX, WorkerPool},
@@ -18,8 +19,9 @@ use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
 use shardline_model::{catalog::Catalog, sql::quote_identifier, version::ClusterVersion};
+use shardline_replicate::key::KeyRange;
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -53,7 +55,9 @@ struct DumpState {
     draft: DraftBackup,
     tables: Vec<TableReader>,
     meta: Arc<MetaClient>,
-    slices: Mutex<VecDeque<(usize, Slice)>>,
+    slices: SliceQueue,
+    /// The number of rows of each table that is read in several slices.
+    counts: Mutex<Vec<(usize, u64)>>,
     parts: Mutex<Vec<(usize, PartEntry)>>,
     numbers: AtomicU64,
     progress: Arc<Progress>,
@@ -87,23 +91,23 @@ pub async fn take(
         server.close().await;
     }
     let readings = manifest.tables.iter().map(|entry| TableReader::of(entry, &manifest, &catalog));
-    let readings = readings.collect::<Result<_, _>>()?;
-    let planned = crew.run(plan(first, manifest, readings)).await?;
-    let DumpPlan { session, mut manifest, tables, slices, rows } = planned;
+    let tables = readings.collect::<Result<Vec<_>, _>>()?;
+    let DumpPlan { session, mut manifest, sizes } = crew.run(plan(first, manifest)).await?;
     sessions.push(session);
-    progress.begin("reading tables", rows);
+    progress.begin("reading tables", sizes.iter().map(|it| it.rows).sum());
     let work = Arc::new(DumpState {
         draft,
+        slices: SliceQueue::new(source, tables.iter().zip(sizes)),
         tables,
         meta: source.meta.clone(),
-        slices: Mutex::new(slices),
+        counts: Mutex::default(),
         parts: Mutex::default(),
         numbers: AtomicU64::new(1),
         progress: progress.clone(),
     });
     let all = sessions.into_iter().map(|session| work.clone().run(session));
     crew.all(all).await?;
-    let Some(DumpState { draft, parts, .. }) = Arc::into_inner(work) else {
+    let Some(DumpState { draft, parts, counts, .. }) = Arc::into_inner(work) else {
         return Err(OperationError::failed("broken", "a backup worker is still running"));
     };
     let mut parts = parts.into_inner();
@@ -111,6 +115,14 @@ pub async fn take(
     for (table, part) in parts {
         manifest.tables[table].content.join(part.content);
         manifest.tables[table].parts.push(part);
+    }
+    for (table, count) in counts.into_inner() {
+        let entry = &manifest.tables[table];
+        if entry.content.rows != count {
+            let (name, read) = (entry.full_name(), entry.content.rows);
+            let message = format!("{name} has {count} rows, but its key ranges returned {read}");
+            return Err(OperationError::failed("rows", message).hint("run CHECK TABLE on it"));
+        }
     }
     progress.begin("finalizing backup", 0);
     // A backup made from an archive reads a temporary cluster, whose accounts are meaningless.
@@ -166,21 +178,15 @@ fn build_manifest(
     })
 }
 
-/// The tables and slices to dump.
+/// What there is to dump.
 struct DumpPlan {
     session: Session,
     manifest: Manifest,
-    tables: Vec<TableReader>,
-    slices: VecDeque<(usize, Slice)>,
-    rows: u64,
+    sizes: Vec<TableSize>,
 }
 
-/// Reads the databases and table sizes, and splits large tables. Orders slices largest first.
-async fn plan(
-    mut session: Session,
-    mut manifest: Manifest,
-    tables: Vec<TableReader>,
-) -> Result<DumpPlan, OperationError> {
+/// Reads the databases and table sizes.
+async fn plan(mut session: Session, mut manifest: Manifest) -> Result<DumpPlan, OperationError> {
     let mut sizes = BTreeMap::new();
     let missing = || OperationError::failed("definition", "SHOW CREATE returned no definition");
     for database in &mut manifest.databases {
@@ -191,23 +197,14 @@ async fn plan(
         for row in session.texts(&format!("SHOW TABLE STATUS FROM {name}")).await? {
             // Columns: Name, Engine, Version, Row_format, Rows, Avg_row_length, Data_length.
             let number = |place: usize| row.get(place).and_then(|text| text.parse::<u64>().ok());
-            let size = (number(4).unwrap_or(0), number(6).unwrap_or(0));
+            let size = TableSize { rows: number(4).unwrap_or(0), bytes: number(6).unwrap_or(0) };
             let table = row.first().cloned().unwrap_or_default();
             sizes.insert((database.name.clone(), table), size);
         }
     }
-    let (mut slices, mut rows) = (Vec::new(), 0);
-    for (place, (entry, reading)) in manifest.tables.iter().zip(&tables).enumerate() {
-        let size = sizes.get(&(entry.database.clone(), entry.name.clone()));
-        let (counted, bytes) = size.copied().unwrap_or_default();
-        rows += counted;
-        let cut = reading.slices(&mut session, bytes).await?;
-        let each = bytes / cut.len().max(1) as u64;
-        slices.extend(cut.into_iter().map(|slice| (each, place, slice)));
-    }
-    slices.sort_by_key(|(bytes, ..)| std::cmp::Reverse(*bytes));
-    let slices = slices.into_iter().map(|(_, place, slice)| (place, slice)).collect();
-    Ok(DumpPlan { session, manifest, tables, slices, rows })
+    let size = |it: &TableEntry| sizes.get(&(it.database.clone(), it.name.clone())).copied();
+    let sizes = manifest.tables.iter().map(|it| size(it).unwrap_or_default()).collect();
+    Ok(DumpPlan { session, manifest, sizes })
 }
 
 impl DumpState {
@@ -222,11 +219,13 @@ impl DumpState {
     }
 
     async fn read(&self, session: &mut Session) -> Result<(), OperationError> {
-        loop {
+        while let Some((table, slice)) = self.slices.next().await? {
             self.progress.check()?;
-            let next = self.slices.lock().pop_front();
-            let Some((table, slice)) = next else { break };
-            self.copy(session, table, slice).await?;
+            self.copy(session, table, &slice).await?;
+            if !slice.after.is_empty() && slice.until.is_none() {
+                let count = self.tables[table].count(session).await?;
+                self.counts.lock().push((table, count));
+            }
         }
         Ok(())
     }
@@ -235,7 +234,7 @@ impl DumpState {
         &self,
         session: &mut Session,
         table: usize,
-        slice: Slice,
+        slice: &KeyRange,
     ) -> Result<(), OperationError> {
         let reading = &self.tables[table];
         let mut open: Option<PartWriter> = None;

@@ -5,7 +5,7 @@ use super::{
     manifest::TableEntry,
     row_values::{split_generated, values},
     session::Session,
-    slice::CURRENT,
+    table_reader::CURRENT,
     target::Target,
 };
 use shardline_admin::error::OperationError;
