@@ -17,6 +17,7 @@ mod golden;
 pub use shardline_lexer as lexer;
 pub mod hint;
 pub mod load;
+pub mod mode_change;
 pub mod named_tables;
 pub mod naming;
 mod parse;

@@ -244,3 +244,44 @@ async fn nothing_leaks_while_many_clients_come_and_go() -> Result<()> {
     ensure!(memory[2] < memory[1] + memory[1] / 5 + 16 * 1_024, "memory grows: {memory:?} KiB");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    sql::run(&mut client, &SCHEMA).await?;
+    let mode = |name: &str| format!("SET sql_mode = '{name}'");
+    // A value, or error 1615.
+    for (prepared_with, value, executed_with, expected) in [
+        (mode("ANSI_QUOTES"), r#""id""#, mode(""), Some("7")),
+        (mode(""), r#""id""#, mode("ANSI"), Some("id")),
+        (mode(""), "id || 0", mode("ANSI"), Some("1")),
+        (mode("NO_BACKSLASH_ESCAPES"), r"'C:\new\'", mode(""), Some(r"C:\new\")),
+        (mode(""), r"'it\'s'", mode("NO_BACKSLASH_ESCAPES"), Some("it's")),
+        (mode("ANSI"), "id || 0", mode(""), None),
+        (mode("HIGH_NOT_PRECEDENCE"), "NOT id BETWEEN 1 AND 2", mode(""), None),
+        ("SET NAMES utf8mb4".to_owned(), "'é'", "SET NAMES latin1".to_owned(), None),
+    ] {
+        let update = format!("UPDATE a.t SET v = {value} WHERE id > 0");
+        let hex: String = update.bytes().map(|it| format!("{it:02x}")).collect();
+        let prepare = format!("SET @text = CONVERT(x'{hex}' USING utf8mb4)");
+        sql::run(&mut client, &[&prepared_with, &prepare, "PREPARE named FROM @text"]).await?;
+        let binary = client.prep(&update).await?;
+        sql::run(&mut client, &[&executed_with]).await?;
+        for is_binary in [false, true] {
+            sql::run(&mut client, &["REPLACE INTO a.t VALUES (7, 'old')"]).await?;
+            let done = if is_binary {
+                client.exec_drop(&binary, ()).await
+            } else {
+                client.query_drop("EXECUTE named").await
+            };
+            let error = done.err().map(|it| sql::error_number(&it));
+            ensure!(error == expected.is_none().then_some(Some(1615)), "{update}: {error:?}");
+            let stored = sql::value(&mut client, "SELECT v FROM a.t").await?;
+            ensure!(stored == expected.unwrap_or("old"), "{update}: {stored}");
+        }
+        client.close(binary).await?;
+    }
+    Ok(())
+}

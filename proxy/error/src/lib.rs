@@ -167,6 +167,19 @@ impl SqlError {
         )
     }
 
+    /// The name of a new database, table or view has a character that servers cannot store in one.
+    pub fn invalid_name(name: &str) -> Self {
+        Self::new(
+            1300,
+            b"HY000",
+            "invalid_characters",
+            RetryClass::Never,
+            format!(
+                "Invalid utf8mb4 character string: '{name}'. Use a name without 4-byte characters"
+            ),
+        )
+    }
+
     /// SQL text contains bytes that are invalid in the client's character set.
     pub fn invalid_characters(charset: &str) -> Self {
         Self::new(
@@ -315,6 +328,20 @@ impl SqlError {
             format!(
                 "Can't create more than max_prepared_stmt_count statements (current value: \
                  {limit}) on one connection. Close statements that are no longer used"
+            ),
+        )
+    }
+
+    /// A prepared statement would mean something else, because this setting has changed.
+    pub fn needs_reprepare(setting: &str) -> Self {
+        Self::new(
+            1615,
+            b"HY000",
+            "needs_reprepare",
+            RetryClass::Never,
+            format!(
+                "Prepared statement needs to be re-prepared: {setting} has changed since. Prepare \
+                 it again, or restore the setting"
             ),
         )
     }

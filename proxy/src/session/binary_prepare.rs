@@ -4,7 +4,7 @@ use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
     cursor, parameters,
-    prepared::SessionPreparedStatement,
+    prepared::{ParseContext, SessionPreparedStatement},
     statements::sql_prepare::with_values,
 };
 use crate::{
@@ -53,7 +53,7 @@ impl Session {
         let id = self.statements.insert(
             Bytes::copy_from_slice(sql),
             statement.parameters.len(),
-            self.exec.state.database(),
+            ParseContext::of(&self.exec),
         );
         self.statements.set_latest(Some(id));
         self.answer_prepare(id, &statement);
@@ -256,7 +256,7 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let mut prepared = self.statements.lend(id)?;
+        let mut prepared = self.statements.lend(id, ParseContext::of(&self.exec))?;
         self.exec.registration.begin("Execute", &prepared.sql, now);
         prepared.cursor = None;
         let own = self.enter_database(prepared.database.as_deref());

@@ -6,7 +6,7 @@ use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
     parameters,
-    prepared::SessionPreparedStatement,
+    prepared::{ParseContext, SessionPreparedStatement},
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -37,7 +37,7 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let mut prepared = self.statements.lend(id)?;
+        let mut prepared = self.statements.lend(id, ParseContext::of(&self.exec))?;
         self.exec.registration.begin("Execute", &prepared.sql, now);
         let own = self.enter_database(prepared.database.as_deref());
         let outcome = Box::pin(self.execute_rows(&mut prepared, payload, now)).await;

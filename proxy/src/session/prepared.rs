@@ -1,11 +1,12 @@
 //! A session's prepared statements: ids, SQL, parameter types and long data. Bounded; no I/O.
 
 use super::cursor::Cursor;
-use crate::{config::Limits, error::SqlError};
+use crate::{config::Limits, error::SqlError, execute::Executor};
 use bytes::Bytes;
 use shardline_model::id::Epoch;
 use shardline_router::{
     lexer::SqlMode,
+    mode_change::{reads_alike, respell},
     router::Scratch,
     template::{LiteralSpan, Template},
     view::SessionView,
@@ -20,11 +21,36 @@ use std::{collections::HashMap, sync::Arc};
 /// The id with which a MariaDB client refers to its most recently prepared statement.
 const LATEST: u32 = u32::MAX;
 
+/// The session settings that give a statement's text its meaning.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ParseContext<'a> {
+    pub(crate) database: Option<&'a str>,
+    pub(crate) mode: SqlMode,
+    /// `character_set_client`, as the servers get it.
+    pub(crate) charset: &'a str,
+}
+
+impl<'a> ParseContext<'a> {
+    #[inline]
+    pub(crate) fn of(exec: &'a Executor) -> Self {
+        Self {
+            database: exec.state.database(),
+            mode: exec.mode,
+            charset: exec.state.names().client(),
+        }
+    }
+}
+
 /// One prepared statement.
 #[derive(Debug)]
 pub(crate) struct SessionPreparedStatement {
-    /// The client's SQL text.
+    /// The client's SQL text, or what means the same in `mode`.
     pub(crate) sql: Bytes,
+    mode: SqlMode,
+    /// The character set of the text; `None` if it is ASCII.
+    charset: Option<Box<str>>,
+    /// What it counts against the session's limit.
+    bytes: usize,
     /// The database that it was prepared in, and runs in.
     pub(crate) database: Option<Box<str>>,
     /// The number of `?` markers.
@@ -45,6 +71,28 @@ pub(crate) struct SessionPreparedStatement {
     pub(crate) known: Option<CachedTemplate>,
     /// The open cursor of the last execution.
     pub(super) cursor: Option<Box<Cursor>>,
+}
+
+impl SessionPreparedStatement {
+    /// Makes the text mean under the session's settings what it meant when it was prepared.
+    ///
+    /// # Errors
+    /// No text does.
+    #[inline]
+    fn adapt(&mut self, now: ParseContext<'_>) -> Result<(), SqlError> {
+        let is_utf8 = |name: &str| name.starts_with("utf8");
+        if let Some(charset) = self.charset.as_deref()
+            && charset != now.charset
+            && !(is_utf8(charset) && is_utf8(now.charset))
+        {
+            return Err(SqlError::needs_reprepare("character_set_client"));
+        }
+        if !reads_alike(self.mode, now.mode) {
+            let sql = respell(&self.sql, self.mode, now.mode).map_err(SqlError::needs_reprepare)?;
+            (self.sql, self.mode, self.known) = (sql.into(), now.mode, None);
+        }
+        Ok(())
+    }
 }
 
 /// A cached template, valid while the epoch and the session's parsing context are unchanged.
@@ -130,7 +178,12 @@ impl Statements {
     }
 
     /// Stores a statement and returns its new id.
-    pub(crate) fn insert(&mut self, sql: Bytes, parameters: usize, database: Option<&str>) -> u32 {
+    pub(crate) fn insert(
+        &mut self,
+        sql: Bytes,
+        parameters: usize,
+        context: ParseContext<'_>,
+    ) -> u32 {
         self.bytes += sql.len();
         loop {
             self.last_id = self.last_id.wrapping_add(1);
@@ -140,8 +193,11 @@ impl Statements {
         }
         let prepared = SessionPreparedStatement {
             row_counts: None,
+            mode: context.mode,
+            charset: (!sql.is_ascii()).then(|| context.charset.into()),
+            bytes: sql.len(),
             sql,
-            database: database.map(Into::into),
+            database: context.database.map(Into::into),
             parameters,
             types: None,
             sent: None,
@@ -186,10 +242,20 @@ impl Statements {
     /// Takes a statement out for execution; [`Statements::put_back`] must follow.
     ///
     /// # Errors
-    /// The id is unknown.
-    pub(crate) fn lend(&mut self, id: u32) -> Result<Box<SessionPreparedStatement>, SqlError> {
+    /// The id is unknown, or the statement cannot run in the session's context.
+    pub(crate) fn lend(
+        &mut self,
+        id: u32,
+        now: ParseContext<'_>,
+    ) -> Result<Box<SessionPreparedStatement>, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::take);
-        prepared.ok_or_else(|| SqlError::unknown_statement(id, "mysqld_stmt_execute"))
+        let mut prepared =
+            prepared.ok_or_else(|| SqlError::unknown_statement(id, "mysqld_stmt_execute"))?;
+        if let Err(error) = prepared.adapt(now) {
+            self.put_back(id, prepared);
+            return Err(error);
+        }
+        Ok(prepared)
     }
 
     /// Puts a statement back, without the long data of its execution.
@@ -221,17 +287,27 @@ impl Statements {
         name: String,
         sql: Bytes,
         parameters: usize,
-        database: Option<&str>,
+        context: ParseContext<'_>,
     ) -> Result<(), SqlError> {
         self.check_room(sql.len())?;
-        let id = self.insert(sql, parameters, database);
+        let id = self.insert(sql, parameters, context);
         self.named.insert(name, id);
         Ok(())
     }
 
-    /// Returns the statement with this name, if any.
-    pub(crate) fn named(&self, name: &str) -> Option<&SessionPreparedStatement> {
-        self.get(*self.named.get(name)?)
+    /// Returns the statement with this name, for execution.
+    ///
+    /// # Errors
+    /// As [`Self::lend`].
+    pub(crate) fn named(
+        &mut self,
+        name: &str,
+        now: ParseContext<'_>,
+    ) -> Result<&SessionPreparedStatement, SqlError> {
+        let prepared = self.named.get(name).and_then(|id| self.by_id.get_mut(id)?.as_deref_mut());
+        let prepared = prepared.ok_or_else(|| SqlError::unknown_statement(name, "EXECUTE"))?;
+        prepared.adapt(now)?;
+        Ok(prepared)
     }
 
     /// `DEALLOCATE PREPARE name`. Returns false if the name is unknown.
@@ -246,7 +322,7 @@ impl Statements {
     /// COM_STMT_CLOSE.
     pub(crate) fn remove(&mut self, id: u32) {
         if let Some(Some(prepared)) = self.by_id.remove(&self.meant(id)) {
-            self.bytes -= prepared.sql.len();
+            self.bytes -= prepared.bytes;
         }
     }
 }
@@ -261,20 +337,20 @@ mod tests {
         let mut statements = Statements::new(&limits);
         assert!(statements.check_room(10).is_ok());
         assert!(statements.check_room(11).is_err());
-        let first = statements.insert(Bytes::from_static(b"SELECT 1"), 0, None);
+        let first = statements.insert(Bytes::from_static(b"SELECT 1"), 0, ParseContext::default());
         assert!(statements.check_room(3).is_err());
         statements.remove(first);
         statements.remove(first);
         assert!(statements.check_room(10).is_ok());
-        statements.insert(Bytes::new(), 0, None);
-        statements.insert(Bytes::new(), 0, None);
+        statements.insert(Bytes::new(), 0, ParseContext::default());
+        statements.insert(Bytes::new(), 0, ParseContext::default());
         assert_eq!(statements.check_room(0).unwrap_err().number, 1461);
     }
 
     #[test]
     fn long_data_for_no_parameter_fails_the_execution() {
         let mut statements = Statements::new(&Limits::default());
-        let id = statements.insert(Bytes::from_static(b"SELECT ?"), 1, None);
+        let id = statements.insert(Bytes::from_static(b"SELECT ?"), 1, ParseContext::default());
         statements.append_long(id, 0, b"ab");
         statements.append_long(id, 0, b"c");
         assert_eq!(statements.get_mut(id, "EXECUTE").unwrap().long.get(0), Some(&b"abc"[..]));

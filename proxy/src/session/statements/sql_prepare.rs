@@ -4,7 +4,7 @@ use super::procedure::convert::{Cell, as_query};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{Position, answer::Protocol},
-    session::{Session, pipeline::row_counts},
+    session::{Session, pipeline::row_counts, prepared::ParseContext},
 };
 use bytes::Bytes;
 use shardline_router::{
@@ -31,7 +31,7 @@ impl Session {
             name,
             Bytes::from(text),
             parameters,
-            self.exec.state.database(),
+            ParseContext::of(&self.exec),
         )?;
         Ok(())
     }
@@ -77,9 +77,7 @@ impl Session {
         arguments: &[Argument],
         position: Position,
     ) -> Result<(), Failure> {
-        let Some(prepared) = self.statements.named(name) else {
-            return Err(SqlError::unknown_statement(name, "EXECUTE").into());
-        };
+        let prepared = self.statements.named(name, ParseContext::of(&self.exec))?;
         let (sql, parameters, database) =
             (prepared.sql.clone(), prepared.parameters, prepared.database.clone());
         let own = self.enter_database(database.as_deref());
