@@ -507,3 +507,23 @@ async fn history_is_removed_only_on_all_shards_and_with_the_drop_privilege() -> 
     ensure!(sql::value(&mut client, count).await? == "1");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_with_a_four_byte_character_is_rejected() -> Result<()> {
+    let cluster = start(1).await?;
+    let mut client = cluster.connect(0).await?;
+    let setup = ["CREATE DATABASE n", "USE n", "CREATE TABLE t (id INT PRIMARY KEY)"];
+    sql::run(&mut client, &setup).await?;
+    for statement in [
+        "CREATE DATABASE `😀`",
+        "CREATE TABLE `😀` LIKE t",
+        "CREATE TABLE `😀` SELECT 1 AS id",
+        "CREATE VIEW `😀` AS SELECT 1",
+        "RENAME TABLE t TO `a😀`",
+        "ALTER TABLE t RENAME `a😀`",
+    ] {
+        ensure!(sql::error_of(&mut client, statement).await? == 1300, "{statement}");
+    }
+    ensure!(sql::value(&mut client, "SHOW TABLES").await? == "t");
+    Ok(())
+}

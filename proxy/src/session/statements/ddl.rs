@@ -5,6 +5,7 @@ mod alter_table;
 mod create_table;
 mod history_partitions;
 mod implicit_indexes;
+mod new_names;
 mod online;
 mod prepare;
 mod reattachment;
@@ -48,6 +49,7 @@ use crate::{
     },
     session::Session,
 };
+use new_names::check_new_names;
 use prepare::first_shard;
 use shardline_backend::BackendStatement;
 use shardline_ddl::{foreign_keys, sharding};
@@ -107,6 +109,7 @@ impl Session {
             let text = b"Cannot execute statement in a READ ONLY transaction";
             return Err(SqlError::from_server(1792, *b"25006", text.to_vec()).into());
         }
+        check_new_names(&ddl.kind)?;
         self.admit_schema_change(&ddl.kind).await?;
         let is_temporary =
             |tables: &[TableName]| tables.iter().all(|one| self.exec.temporary.has(one));
