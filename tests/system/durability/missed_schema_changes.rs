@@ -158,6 +158,7 @@ async fn changes_are_replayed_and_no_counter_repeats() -> Result<()> {
 
 mod slow {
     use super::*;
+    use shardline_model::moves::JobPhase;
 
     async fn expect_error(cluster: &Cluster, statement: &str, text: &str) -> Result<()> {
         let error =
@@ -271,6 +272,34 @@ mod slow {
         sql::run(&mut primary, &["UPDATE d.t SET u = UUID()"]).await?;
         run(&api, 0, "inspect data repair").await?;
         run(&api, 0, "shard switchover s2 --yes").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_values_of_a_column_whose_drop_was_rolled_back_are_named() -> Result<()> {
+        let (mut cluster, api) = start(&["t"]).await?;
+        execute(&cluster, &["ALTER TABLE t DROP v, MODIFY id BIGINT ASYNC"]).await?;
+        let job = wait::until("the cutover", HANG, || async {
+            let catalog = cluster.catalog().await?;
+            let mut jobs = catalog.jobs.values();
+            Ok(jobs.find(|it| it.state.phase == JobPhase::Watching).context("no job watches")?.id.0)
+        })
+        .await?;
+        take_image(&cluster, 1).await?;
+        run(&api, 0, &format!("rebalance rollback {job} --yes")).await?;
+        force_image(&mut cluster, &api, 1).await?;
+
+        let report = run(&api, 1, "inspect data repair").await?;
+        let old = report.split_whitespace().find(|it| it.starts_with("_shardline.shadow_"));
+        let runbook = [
+            "ALTER TABLE d.t MODIFY id INT, ADD v VARCHAR(20)",
+            &format!(
+                "UPDATE d.t JOIN {} AS old USING (id) SET t.v = old.v",
+                old.context(report.clone())?
+            ),
+        ];
+        sql::run(&mut cluster.shards[1].connect().await?, &runbook).await?;
+        run(&api, 0, &format!("inspect data repair --shard s2 --skip-job {job}")).await?;
+        expect(&cluster, "SELECT v FROM d.t ORDER BY id", "t1 t11").await
     }
 
     #[tokio::test(flavor = "multi_thread")]

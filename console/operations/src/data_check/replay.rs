@@ -19,7 +19,7 @@ use shardline_failover::saved_rows::UnsavedRows;
 use shardline_failover::{Supervisor, claim::Premise};
 use shardline_model::{
     catalog::Shard,
-    id::{Epoch, JobId},
+    id::{Epoch, JobId, TableId},
     sql::{quote_qualified, quote_string},
 };
 use shardline_mysql::{
@@ -181,18 +181,37 @@ impl<'a> Replay<'a> {
             };
             if let Some(reason) = failure {
                 let (shard, job) = (&self.shard.name, change.job.0);
-                return Ok(vec![
+                let mut lines = vec![
                     format!("job {job} cannot be replayed on {shard}: {reason}"),
                     format!("job {job} is: {}", entry.summary),
                     format!(
                         "remove the cause on the primary of {shard}; or give it that job's outcome \
                          yourself, and run: shardline inspect data repair --shard {shard} --skip-job {job}"
                     ),
-                ]);
+                ];
+                lines.extend(self.old_versions().await?);
+                return Ok(lines);
             }
             *replayed += 1;
         }
         Ok(Vec::new())
+    }
+
+    /// Names the tables that online ALTERs had replaced on this disk, and still kept.
+    async fn old_versions(&mut self) -> Result<Vec<String>, OperationError> {
+        let list = "SELECT table_name FROM information_schema.tables WHERE table_schema = '_shardline' \
+                    AND table_name RLIKE '^shadow_[0-9]+_[0-9]+_old$'";
+        let catalog = self.control.catalog();
+        let describe = |name: &String| {
+            let id = TableId(name.split('_').nth(1)?.parse().ok()?);
+            let table = catalog.table_by_id(id)?;
+            Some(format!(
+                "_shardline.{name} has the rows of {}.{} from before an ALTER; if that was rolled back, \
+                 copy the columns that it dropped or changed from there, or their values are lost",
+                table.database, table.name
+            ))
+        };
+        Ok(self.server.texts(list).await?.concat().iter().filter_map(describe).collect())
     }
 
     fn obstacle(&self, change: &MissedChange, entry: &Entry) -> Option<&'static str> {
