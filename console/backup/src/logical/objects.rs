@@ -26,6 +26,8 @@ use stand_ins::StandIns;
 
 /// The kinds of objects, in the order of their creation.
 pub const KINDS: [&str; 5] = ["FUNCTION", "PROCEDURE", "VIEW", "TRIGGER", "EVENT"];
+/// Must precede the other settings after an object's: in a collation of utf16, no time zone is found.
+pub(crate) const RESET_NAMES: &str = "SET NAMES utf8mb4";
 /// Added to the default SQL mode, in turn, for a program whose mode is unknown.
 const SYNTAX_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",ORACLE"];
 
@@ -318,7 +320,7 @@ async fn create_one(
     let database = quote_identifier(&object.database);
     session.run(&format!("USE {database}")).await?;
     let collate = |name: &str| format!("ALTER DATABASE {database} COLLATE {}", quote_string(name));
-    let mut undo = vec![SETTINGS.to_owned()];
+    let mut undo = vec![RESET_NAMES.to_owned(), SETTINGS.to_owned()];
     let created = async {
         let Some(settings) = &object.settings else {
             return create_in_unknown_mode(session, object).await;

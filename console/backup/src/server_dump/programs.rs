@@ -100,6 +100,7 @@ impl ProgramScript {
         }
         self.push(settings.sql());
         self.statements.push(object.statement());
+        self.push(crate::logical::objects::RESET_NAMES.to_owned());
         self.push(SESSION.to_owned());
         if let Some(now) = now {
             self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(&now)));
