@@ -13,6 +13,7 @@ mod login;
 mod parameters;
 mod pipeline;
 mod prepared;
+mod prepared_context;
 pub(crate) mod statements;
 
 use crate::{

@@ -2,34 +2,57 @@
 //! it once, but the proxy plans its text again, and sends that to the shards. No I/O.
 
 use crate::{
-    lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote},
+    lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
     naming::replace_keeping_names,
 };
+use std::collections::BTreeSet;
 
-/// The words before which `NOT` is part of another operator or clause.
-const AFTER_NOT: [&str; 7] = ["BETWEEN", "EXISTS", "IN", "LIKE", "NULL", "REGEXP", "RLIKE"];
+/// The modes that a server applies when it prepares a statement. Those for quotes and escapes are
+/// not among them: responses report these to the client, so [`respell`] changes the text instead.
+const PREPARE_MODES: [&str; 5] = [
+    "EMPTY_STRING_IS_NULL",
+    "HIGH_NOT_PRECEDENCE",
+    "IGNORE_SPACE",
+    "PIPES_AS_CONCAT",
+    "REAL_AS_FLOAT",
+];
+/// MySQL also resolves types and groups then.
+const MYSQL_PREPARE_MODES: [&str; 2] = ["NO_UNSIGNED_SUBTRACTION", "ONLY_FULL_GROUP_BY"];
+/// The modes that imply some of those. A server lists what they imply too.
+const COMBINATIONS: [&str; 7] =
+    ["ANSI", "DB2", "MAXDB", "MSSQL", "MYSQL323", "MYSQL40", "POSTGRESQL"];
 
-/// Whether every text has the same tokens and precedence in both modes.
-#[inline]
-pub fn reads_alike(one: SqlMode, other: SqlMode) -> bool {
-    one.ansi_quotes == other.ansi_quotes
-        && one.no_backslash_escapes == other.no_backslash_escapes
-        && one.pipes_as_concat == other.pipes_as_concat
-        && one.high_not_precedence == other.high_not_precedence
+/// Returns the `sql_mode` in which a statement runs, or `None` if that is the `current` one.
+pub fn execution_mode(prepared: &str, current: &str, is_mariadb: bool) -> Option<String> {
+    let is_fixed = |name: &&str| {
+        PREPARE_MODES.contains(name) || (!is_mariadb && MYSQL_PREPARE_MODES.contains(name))
+    };
+    let [fixed, now] =
+        [prepared, current].map(|it| BTreeSet::from_iter(it.split(',').filter(is_fixed)));
+    let rest = current.split(',').filter(|it| !is_fixed(it) && !COMBINATIONS.contains(it));
+    (fixed != now).then(|| Vec::from_iter(rest.chain(fixed).filter(|it| !it.is_empty())).join(","))
 }
 
-/// Returns the text that means in mode `to` what `sql` means in mode `from`.
-///
-/// # Errors
-/// The name of the mode for which the statement has an operator with no other spelling.
-pub fn respell(sql: &[u8], from: SqlMode, to: SqlMode) -> Result<Vec<u8>, &'static str> {
+/// Whether quotes and escapes mean the same in both modes.
+#[inline]
+pub fn quotes_alike(one: SqlMode, other: SqlMode) -> bool {
+    one.ansi_quotes == other.ansi_quotes && one.no_backslash_escapes == other.no_backslash_escapes
+}
+
+/// Returns the text whose strings and names mean in mode `to` what those of `sql` mean in `from`.
+/// `None` if it has a LIKE whose default escape character would differ, as it does on MySQL.
+pub fn respell(sql: &[u8], from: SqlMode, to: SqlMode) -> Option<Vec<u8>> {
     // Planning reports the error.
-    let Ok(tokens) = Lexer::tokenize(sql, from) else { return Ok(sql.to_vec()) };
+    let Ok(tokens) = Lexer::tokenize(sql, from) else { return Some(sql.to_vec()) };
     let quotes_differ = from.ansi_quotes != to.ansi_quotes;
     let escapes_differ = from.no_backslash_escapes != to.no_backslash_escapes;
+    let count = |word: &str| (0..tokens.len()).filter(|at| tokens.is_keyword(*at, word)).count();
+    if escapes_differ && !from.is_mariadb() && count("LIKE") > count("ESCAPE") {
+        return None;
+    }
 
     let mut edits = Vec::new();
-    for (at, token) in tokens.iter().enumerate() {
+    for token in tokens.iter() {
         let text = token.span.of(sql);
         let is_requoted = quotes_differ && text.starts_with(b"\"");
         let is_misread = is_requoted || (escapes_differ && text.contains(&b'\\'));
@@ -39,24 +62,11 @@ pub fn respell(sql: &[u8], from: SqlMode, to: SqlMode) -> Result<Vec<u8>, &'stat
             TokenKind::NationalString if is_misread => {
                 [&text[..1], &string(&unquote(&text[1..], from), to)].concat()
             }
-            TokenKind::PipePipe if from.pipes_as_concat && !to.pipes_as_concat => {
-                return Err("PIPES_AS_CONCAT");
-            }
-            TokenKind::PipePipe if !from.pipes_as_concat && to.pipes_as_concat => b"OR".to_vec(),
-            _ if from.high_not_precedence != to.high_not_precedence && negates(&tokens, at) => {
-                return Err("HIGH_NOT_PRECEDENCE");
-            }
             _ => continue,
         };
         edits.push((token.span.range(), spelled));
     }
-    Ok(replace_keeping_names(sql, from, edits))
-}
-
-fn negates(tokens: &Tokens<'_>, at: usize) -> bool {
-    tokens.is_keyword(at, "NOT")
-        && !(at > 0 && tokens.is_keyword(at - 1, "IS"))
-        && !AFTER_NOT.iter().any(|word| tokens.is_keyword(at + 1, word))
+    Some(replace_keeping_names(sql, from, edits))
 }
 
 /// Puts the content of a name in double quotes into backticks.
@@ -91,32 +101,29 @@ fn string(value: &[u8], mode: SqlMode) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn respelled(sql: &str, from: &str, to: &str) -> Result<String, &'static str> {
-        let [from, to] = [from, to].map(|it| SqlMode::parse(it).expect("a mode"));
-        respell(sql.as_bytes(), from, to).map(|it| String::from_utf8(it).expect("text"))
-    }
-
     #[test]
     fn quotes_and_escapes_keep_their_meaning() {
         for (sql, from, to, expected) in [
             (r#"DO "a""`b", '"'"#, "ANSI_QUOTES", "", r#"DO  `a"``b` , '"'"#),
-            (r#"DO "it's" || b"#, "", "ANSI", "DO  'it''s'   OR  b"),
+            (r#"DO "it's""#, "", "ANSI", "DO  'it''s' "),
             (r"DO 'C:\', N'\n'", "NO_BACKSLASH_ESCAPES", "", r"DO  'C:\\' ,  N'\\n' "),
             (r"DO 'a\'\\'", "", "NO_BACKSLASH_ESCAPES", r"DO  'a''\' "),
-            (
-                "DO a IS NOT TRUE, b NOT IN (1)",
-                "HIGH_NOT_PRECEDENCE",
-                "",
-                "DO a IS NOT TRUE, b NOT IN (1)",
-            ),
         ] {
-            assert_eq!(respelled(sql, from, to).as_deref(), Ok(expected));
+            let [from, to] = [from, to].map(|it| SqlMode::parse(it).expect("a mode"));
+            assert_eq!(respell(sql.as_bytes(), from, to), Some(expected.into()), "{sql}");
         }
     }
 
     #[test]
-    fn operators_without_another_spelling_are_refused() {
-        assert_eq!(respelled("DO a || b", "ANSI", ""), Err("PIPES_AS_CONCAT"));
-        assert_eq!(respelled("DO NOT a", "", "HIGH_NOT_PRECEDENCE"), Err("HIGH_NOT_PRECEDENCE"));
+    fn syntax_is_from_the_preparation_and_strictness_from_the_execution() {
+        let ansi = "REAL_AS_FLOAT,PIPES_AS_CONCAT,ANSI_QUOTES,IGNORE_SPACE,ANSI,STRICT_ALL_TABLES";
+        for (prepared, current, is_mariadb, expected) in [
+            ("", ansi, true, Some("ANSI_QUOTES,STRICT_ALL_TABLES")),
+            (ansi, "", true, Some("IGNORE_SPACE,PIPES_AS_CONCAT,REAL_AS_FLOAT")),
+            ("STRICT_ALL_TABLES,ONLY_FULL_GROUP_BY", "", true, None),
+            ("STRICT_ALL_TABLES,ONLY_FULL_GROUP_BY", "", false, Some("ONLY_FULL_GROUP_BY")),
+        ] {
+            assert_eq!(execution_mode(prepared, current, is_mariadb).as_deref(), expected);
+        }
     }
 }

@@ -6,6 +6,7 @@ use mysql_async::{Conn, SslOpts, prelude::Queryable};
 use shardline_tests::{
     Cluster, ClusterConfig, Server,
     random::{self, Random},
+    server::is_mysql,
     sql, wait,
 };
 use std::time::{Duration, Instant};
@@ -252,6 +253,8 @@ async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
     let mut client = cluster.connect(0).await?;
     sql::run(&mut client, &SCHEMA).await?;
     let mode = |name: &str| format!("SET sql_mode = '{name}'");
+    let names = |collation: &str| format!("SET NAMES utf8mb4 COLLATE {collation}");
+    let settings = "SELECT @@sql_mode, @@collation_connection, 'a' = 'A', 1 || 0";
     // A value, or error 1615.
     for (prepared_with, value, executed_with, expected) in [
         (mode("ANSI_QUOTES"), r#""id""#, mode(""), Some("7")),
@@ -259,16 +262,31 @@ async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
         (mode(""), "id || 0", mode("ANSI"), Some("1")),
         (mode("NO_BACKSLASH_ESCAPES"), r"'C:\new\'", mode(""), Some(r"C:\new\")),
         (mode(""), r"'it\'s'", mode("NO_BACKSLASH_ESCAPES"), Some("it's")),
-        (mode("ANSI"), "id || 0", mode(""), None),
-        (mode("HIGH_NOT_PRECEDENCE"), "NOT id BETWEEN 1 AND 2", mode(""), None),
+        (mode("ANSI"), "id || 0", mode(""), Some("70")),
+        (mode("HIGH_NOT_PRECEDENCE"), "NOT id BETWEEN 1 AND 2", mode(""), Some("0")),
+        (mode("IGNORE_SPACE"), "TRIM (' a')", "SET sql_mode = DEFAULT".to_owned(), Some("a")),
+        (
+            mode(""),
+            "'a_' LIKE 'a\\\\_'",
+            mode("NO_BACKSLASH_ESCAPES"),
+            (!is_mysql()).then_some("1"),
+        ),
+        (mode(""), "CAST(1.23456789 AS REAL)", mode("REAL_AS_FLOAT"), Some("1.23456789")),
+        (mode(""), "COALESCE('', 'x')", mode("EMPTY_STRING_IS_NULL"), Some("")),
+        (names("utf8mb4_bin"), "'a' = 'A'", names("utf8mb4_general_ci"), Some("0")),
         ("SET NAMES utf8mb4".to_owned(), "'é'", "SET NAMES latin1".to_owned(), None),
     ] {
+        if value.contains(if is_mysql() { "COALESCE" } else { "REAL" }) {
+            // Only the other server has this mode or cast.
+            continue;
+        }
         let update = format!("UPDATE a.t SET v = {value} WHERE id > 0");
         let hex: String = update.bytes().map(|it| format!("{it:02x}")).collect();
         let prepare = format!("SET @text = CONVERT(x'{hex}' USING utf8mb4)");
         sql::run(&mut client, &[&prepared_with, &prepare, "PREPARE named FROM @text"]).await?;
         let binary = client.prep(&update).await?;
         sql::run(&mut client, &[&executed_with]).await?;
+        let before = sql::rows(&mut client, settings).await?;
         for is_binary in [false, true] {
             sql::run(&mut client, &["REPLACE INTO a.t VALUES (7, 'old')"]).await?;
             let done = if is_binary {
@@ -281,6 +299,7 @@ async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
             let stored = sql::value(&mut client, "SELECT v FROM a.t").await?;
             ensure!(stored == expected.unwrap_or("old"), "{update}: {stored}");
         }
+        ensure!(sql::rows(&mut client, settings).await? == before, "{update}");
         client.close(binary).await?;
     }
     Ok(())

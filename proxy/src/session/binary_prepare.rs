@@ -4,7 +4,8 @@ use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
     cursor, parameters,
-    prepared::{ParseContext, SessionPreparedStatement},
+    prepared::{SessionPreparedStatement, TextSyntax},
+    prepared_context::PreparedContext,
     statements::sql_prepare::with_values,
 };
 use crate::{
@@ -53,7 +54,8 @@ impl Session {
         let id = self.statements.insert(
             Bytes::copy_from_slice(sql),
             statement.parameters.len(),
-            ParseContext::of(&self.exec),
+            TextSyntax::of(&self.exec),
+            PreparedContext::of(&self.exec),
         );
         self.statements.set_latest(Some(id));
         self.answer_prepare(id, &statement);
@@ -240,15 +242,6 @@ impl Session {
         }
     }
 
-    /// Switches the default database. Returns the previous one if it was different.
-    #[inline]
-    pub(super) fn enter_database(&mut self, database: Option<&str>) -> Option<Box<str>> {
-        let database = database?;
-        let before = self.exec.state.database().filter(|before| *before != database)?.into();
-        self.exec.state.set_database(Some(database));
-        Some(before)
-    }
-
     /// COM_STMT_EXECUTE.
     pub(crate) async fn execute(
         &mut self,
@@ -256,15 +249,15 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let mut prepared = self.statements.lend(id, ParseContext::of(&self.exec))?;
+        let mut prepared = self.statements.lend(id, TextSyntax::of(&self.exec))?;
         self.exec.registration.begin("Execute", &prepared.sql, now);
         prepared.cursor = None;
-        let own = self.enter_database(prepared.database.as_deref());
+        let outer = prepared.context.enter(&mut self.exec, &prepared.sql);
         let outcome = match cursor::is_wanted(payload, &prepared.sql, self.exec.mode) {
             false => self.execute_prepared(&mut prepared, payload, now).await,
             true => Box::pin(self.open_cursor(&mut prepared, payload, now)).await,
         };
-        self.enter_database(own.as_deref());
+        outer.leave(&mut self.exec);
         self.statements.put_back(id, prepared);
         outcome
     }

@@ -6,7 +6,7 @@ use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
     parameters,
-    prepared::{ParseContext, SessionPreparedStatement},
+    prepared::{SessionPreparedStatement, TextSyntax},
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -37,11 +37,11 @@ impl Session {
         payload: &[u8],
         now: Instant,
     ) -> Result<(), Failure> {
-        let mut prepared = self.statements.lend(id, ParseContext::of(&self.exec))?;
+        let mut prepared = self.statements.lend(id, TextSyntax::of(&self.exec))?;
         self.exec.registration.begin("Execute", &prepared.sql, now);
-        let own = self.enter_database(prepared.database.as_deref());
+        let outer = prepared.context.enter(&mut self.exec, &prepared.sql);
         let outcome = Box::pin(self.execute_rows(&mut prepared, payload, now)).await;
-        self.enter_database(own.as_deref());
+        outer.leave(&mut self.exec);
         self.statements.put_back(id, prepared);
         outcome
     }

@@ -1,12 +1,12 @@
 //! A session's prepared statements: ids, SQL, parameter types and long data. Bounded; no I/O.
 
-use super::cursor::Cursor;
+use super::{cursor::Cursor, prepared_context::PreparedContext};
 use crate::{config::Limits, error::SqlError, execute::Executor};
 use bytes::Bytes;
 use shardline_model::id::Epoch;
 use shardline_router::{
     lexer::SqlMode,
-    mode_change::{reads_alike, respell},
+    mode_change::{quotes_alike, respell},
     router::Scratch,
     template::{LiteralSpan, Template},
     view::SessionView,
@@ -21,23 +21,18 @@ use std::{collections::HashMap, sync::Arc};
 /// The id with which a MariaDB client refers to its most recently prepared statement.
 const LATEST: u32 = u32::MAX;
 
-/// The session settings that give a statement's text its meaning.
+/// How the session reads quotes and characters.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ParseContext<'a> {
-    pub(crate) database: Option<&'a str>,
+pub(crate) struct TextSyntax<'a> {
     pub(crate) mode: SqlMode,
     /// `character_set_client`, as the servers get it.
     pub(crate) charset: &'a str,
 }
 
-impl<'a> ParseContext<'a> {
+impl<'a> TextSyntax<'a> {
     #[inline]
     pub(crate) fn of(exec: &'a Executor) -> Self {
-        Self {
-            database: exec.state.database(),
-            mode: exec.mode,
-            charset: exec.state.names().client(),
-        }
+        Self { mode: exec.mode, charset: exec.state.names().client() }
     }
 }
 
@@ -51,8 +46,8 @@ pub(crate) struct SessionPreparedStatement {
     charset: Option<Box<str>>,
     /// What it counts against the session's limit.
     bytes: usize,
-    /// The database that it was prepared in, and runs in.
-    pub(crate) database: Option<Box<str>>,
+    /// The settings that it was prepared with, and runs with.
+    pub(crate) context: PreparedContext,
     /// The number of `?` markers.
     pub(crate) parameters: usize,
     /// Indexes of the parameters that are row counts; `None` before the first execution.
@@ -79,7 +74,7 @@ impl SessionPreparedStatement {
     /// # Errors
     /// No text does.
     #[inline]
-    fn adapt(&mut self, now: ParseContext<'_>) -> Result<(), SqlError> {
+    fn adapt(&mut self, now: TextSyntax<'_>) -> Result<(), SqlError> {
         let is_utf8 = |name: &str| name.starts_with("utf8");
         if let Some(charset) = self.charset.as_deref()
             && charset != now.charset
@@ -87,8 +82,9 @@ impl SessionPreparedStatement {
         {
             return Err(SqlError::needs_reprepare("character_set_client"));
         }
-        if !reads_alike(self.mode, now.mode) {
-            let sql = respell(&self.sql, self.mode, now.mode).map_err(SqlError::needs_reprepare)?;
+        if !quotes_alike(self.mode, now.mode) {
+            let sql = respell(&self.sql, self.mode, now.mode)
+                .ok_or_else(|| SqlError::needs_reprepare("NO_BACKSLASH_ESCAPES"))?;
             (self.sql, self.mode, self.known) = (sql.into(), now.mode, None);
         }
         Ok(())
@@ -182,7 +178,8 @@ impl Statements {
         &mut self,
         sql: Bytes,
         parameters: usize,
-        context: ParseContext<'_>,
+        syntax: TextSyntax<'_>,
+        context: PreparedContext,
     ) -> u32 {
         self.bytes += sql.len();
         loop {
@@ -193,11 +190,11 @@ impl Statements {
         }
         let prepared = SessionPreparedStatement {
             row_counts: None,
-            mode: context.mode,
-            charset: (!sql.is_ascii()).then(|| context.charset.into()),
+            mode: syntax.mode,
+            charset: (!sql.is_ascii()).then(|| syntax.charset.into()),
             bytes: sql.len(),
             sql,
-            database: context.database.map(Into::into),
+            context,
             parameters,
             types: None,
             sent: None,
@@ -246,7 +243,7 @@ impl Statements {
     pub(crate) fn lend(
         &mut self,
         id: u32,
-        now: ParseContext<'_>,
+        now: TextSyntax<'_>,
     ) -> Result<Box<SessionPreparedStatement>, SqlError> {
         let prepared = self.by_id.get_mut(&self.meant(id)).and_then(Option::take);
         let mut prepared =
@@ -287,10 +284,11 @@ impl Statements {
         name: String,
         sql: Bytes,
         parameters: usize,
-        context: ParseContext<'_>,
+        syntax: TextSyntax<'_>,
+        context: PreparedContext,
     ) -> Result<(), SqlError> {
         self.check_room(sql.len())?;
-        let id = self.insert(sql, parameters, context);
+        let id = self.insert(sql, parameters, syntax, context);
         self.named.insert(name, id);
         Ok(())
     }
@@ -302,7 +300,7 @@ impl Statements {
     pub(crate) fn named(
         &mut self,
         name: &str,
-        now: ParseContext<'_>,
+        now: TextSyntax<'_>,
     ) -> Result<&SessionPreparedStatement, SqlError> {
         let prepared = self.named.get(name).and_then(|id| self.by_id.get_mut(id)?.as_deref_mut());
         let prepared = prepared.ok_or_else(|| SqlError::unknown_statement(name, "EXECUTE"))?;
@@ -337,20 +335,30 @@ mod tests {
         let mut statements = Statements::new(&limits);
         assert!(statements.check_room(10).is_ok());
         assert!(statements.check_room(11).is_err());
-        let first = statements.insert(Bytes::from_static(b"SELECT 1"), 0, ParseContext::default());
+        let first = statements.insert(
+            Bytes::from_static(b"SELECT 1"),
+            0,
+            TextSyntax::default(),
+            PreparedContext::default(),
+        );
         assert!(statements.check_room(3).is_err());
         statements.remove(first);
         statements.remove(first);
         assert!(statements.check_room(10).is_ok());
-        statements.insert(Bytes::new(), 0, ParseContext::default());
-        statements.insert(Bytes::new(), 0, ParseContext::default());
+        statements.insert(Bytes::new(), 0, TextSyntax::default(), PreparedContext::default());
+        statements.insert(Bytes::new(), 0, TextSyntax::default(), PreparedContext::default());
         assert_eq!(statements.check_room(0).unwrap_err().number, 1461);
     }
 
     #[test]
     fn long_data_for_no_parameter_fails_the_execution() {
         let mut statements = Statements::new(&Limits::default());
-        let id = statements.insert(Bytes::from_static(b"SELECT ?"), 1, ParseContext::default());
+        let id = statements.insert(
+            Bytes::from_static(b"SELECT ?"),
+            1,
+            TextSyntax::default(),
+            PreparedContext::default(),
+        );
         statements.append_long(id, 0, b"ab");
         statements.append_long(id, 0, b"c");
         assert_eq!(statements.get_mut(id, "EXECUTE").unwrap().long.get(0), Some(&b"abc"[..]));

@@ -55,6 +55,13 @@ impl ServerDefaults {
             .cloned()
     }
 
+    /// The SQL mode of a connection whose session has set none.
+    pub fn plain_mode(&self) -> String {
+        let mode = self.sql_mode.borrow();
+        let names = mode.iter().flat_map(|it| it.split(','));
+        Vec::from_iter(names.filter(|it| !SYNTAX_MODES.contains(it))).join(",")
+    }
+
     /// Whether a server has responded. Until then, the settings are guessed.
     pub fn are_known(&self) -> bool {
         self.are_known.load(Acquire)

@@ -4,7 +4,9 @@ use super::procedure::convert::{Cell, as_query};
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{Position, answer::Protocol},
-    session::{Session, pipeline::row_counts, prepared::ParseContext},
+    session::{
+        Session, pipeline::row_counts, prepared::TextSyntax, prepared_context::PreparedContext,
+    },
 };
 use bytes::Bytes;
 use shardline_router::{
@@ -31,7 +33,8 @@ impl Session {
             name,
             Bytes::from(text),
             parameters,
-            ParseContext::of(&self.exec),
+            TextSyntax::of(&self.exec),
+            PreparedContext::of(&self.exec),
         )?;
         Ok(())
     }
@@ -77,12 +80,12 @@ impl Session {
         arguments: &[Argument],
         position: Position,
     ) -> Result<(), Failure> {
-        let prepared = self.statements.named(name, ParseContext::of(&self.exec))?;
-        let (sql, parameters, database) =
-            (prepared.sql.clone(), prepared.parameters, prepared.database.clone());
-        let own = self.enter_database(database.as_deref());
+        let prepared = self.statements.named(name, TextSyntax::of(&self.exec))?;
+        let (sql, parameters, context) =
+            (prepared.sql.clone(), prepared.parameters, prepared.context.clone());
+        let outer = context.enter(&mut self.exec, &sql);
         let done = self.execute_with(&sql, parameters, arguments, position).await;
-        self.enter_database(own.as_deref());
+        outer.leave(&mut self.exec);
         done
     }
 
