@@ -76,6 +76,20 @@ pub(crate) fn definer(sql: &str, sql_mode: &str) -> Option<(Range<usize>, String
     Some((tokens.tokens[start].span.start as usize..end, tokens.identifier(start + 2)?.into()))
 }
 
+/// Puts a quoted database before the name in a `CREATE FUNCTION` or `CREATE PROCEDURE`.
+pub(crate) fn qualified(sql: &str, sql_mode: &str, database: &str) -> String {
+    let mut edited = sql.to_owned();
+    if let Some(tokens) = tokens(sql.as_bytes(), sql_mode) {
+        let is_kind =
+            |at: &usize| ["FUNCTION", "PROCEDURE"].iter().any(|it| tokens.is_keyword(*at, it));
+        if let Some(name) = (0..tokens.len()).find(is_kind).and_then(|at| tokens.tokens.get(at + 1))
+        {
+            edited.insert_str(name.span.start as usize, &format!("{database}."));
+        }
+    }
+    edited
+}
+
 /// Makes a `CREATE EVENT` create a disabled event.
 pub(crate) fn disabled(sql: &str, sql_mode: &str) -> String {
     let mut edited = sql.to_owned();

@@ -15,6 +15,7 @@ mod shape;
 mod accounts;
 mod definers;
 mod dialect;
+mod literal_bytes;
 mod objects;
 mod tables;
 mod zones;

@@ -9,10 +9,17 @@ use crate::{
     dialect::{self, Dialect},
     error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
+    literal_bytes::restore_strings,
     server::Server,
 };
+use shardline_binlog::Family;
+use shardline_codec::Query;
+use shardline_ddl::information_schema::collation_sql;
 use shardline_meta_client::MetaClient;
-use shardline_model::{import::Side, sql::quote_string};
+use shardline_model::{
+    import::Side,
+    sql::{quote_identifier, quote_string},
+};
 use shardline_router::{definer::Clauses, lexer::SqlMode, utf8_literal};
 use std::{
     collections::BTreeSet,
@@ -49,6 +56,14 @@ pub(crate) struct Object {
     character_set: String,
     /// The `collation_connection`, which its string literals have.
     collation: String,
+    /// Set if its database has had another collation since, which its variables do not follow.
+    database_collations: Option<DatabaseCollations>,
+}
+
+#[derive(Clone, Debug)]
+struct DatabaseCollations {
+    at_creation: String,
+    current: String,
 }
 
 impl Object {
@@ -111,14 +126,29 @@ impl Server {
     pub(crate) async fn object(&mut self, kind: ObjectKind, name: &Name) -> Result<Object> {
         // A view's definition omits the current database.
         self.use_database(&name.0).await?;
-        let shown = self.texts(&format!("SHOW CREATE {} {}", kind.word(), name.quoted())).await?;
-        let row: [String; 6] = shown.into_iter().next().unwrap_or_default();
+        let show = format!("SHOW CREATE {} {}", kind.word(), name.quoted());
+        let row: [String; 7] = self.texts(&show).await?.into_iter().next().unwrap_or_default();
         let mut values = row.into_iter().skip(1);
         let mut next = |is_shown: bool| is_shown.then(|| values.next().unwrap_or_default());
         let sql_mode =
             next(!matches!(kind, ObjectKind::Sequence | ObjectKind::View)).unwrap_or_default();
         let time_zone = next(kind == ObjectKind::Event);
-        let [create, character_set, collation] = [(); 3].map(|()| next(true).unwrap_or_default());
+        let [mut create, character_set, collation, at_creation] =
+            [(); 4].map(|()| next(true).unwrap_or_default());
+
+        // A character that cannot be converted becomes a question mark.
+        if kind != ObjectKind::Sequence && (!create.is_ascii() || create.contains('?')) {
+            let place =
+                1 + usize::from(kind != ObjectKind::View) + usize::from(time_zone.is_some());
+            let stored = self.unconverted(&show, place).await?;
+            create = restore_strings(&create, &stored, &character_set, &sql_mode).unwrap_or(create);
+        }
+        let mut database_collations = None;
+        if !at_creation.is_empty() && kind != ObjectKind::Event {
+            let current = self.value(&collation_sql(&name.0)).await?;
+            database_collations =
+                (current != at_creation).then_some(DatabaseCollations { at_creation, current });
+        }
         Ok(Object {
             kind,
             name: name.clone(),
@@ -127,7 +157,43 @@ impl Server {
             time_zone,
             character_set,
             collation,
+            database_collations,
         })
+    }
+
+    /// Returns a column of a statement's row as the server stores it.
+    async fn unconverted(&mut self, sql: &str, place: usize) -> Result<Vec<u8>> {
+        self.run("SET character_set_results = binary").await?;
+        let rows = self.query(sql.as_bytes()).await;
+        self.run("SET NAMES utf8mb4").await?;
+        Ok(rows?.first().and_then(|row| row.get(place)?.as_deref()).unwrap_or_default().to_vec())
+    }
+
+    /// Runs an object's `CREATE` while its database has the collation that it had then. The origin's
+    /// current one is set afterwards, so that a retry repairs an interruption.
+    async fn create_in_database(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
+        let collations = object
+            .database_collations
+            .as_ref()
+            .and_then(|it| dialect.collation(&it.at_creation).zip(dialect.collation(&it.current)));
+        let Some((at_creation, current)) = collations else {
+            return self.run_create(object, dialect).await;
+        };
+        let database = quote_identifier(&object.name.0);
+        let collate =
+            |name: &str| format!("ALTER DATABASE {database} COLLATE {}", quote_string(name));
+        self.run(collate(at_creation)).await?;
+
+        // A proxy's pooled connection to MariaDB remembers the collation of its current database.
+        let mut object = object.clone();
+        if matches!(object.kind, ObjectKind::Function | ObjectKind::Procedure)
+            && self.family() == Family::Mariadb
+        {
+            object.create = dialect::qualified(&object.create, &object.sql_mode, &database);
+            self.use_database("information_schema").await?;
+        }
+        let created = self.run_create(&object, dialect).await;
+        self.run(collate(current)).await.and(created)
     }
 
     /// Runs an object's `CREATE` with its collation. A routine also keeps its character set.
@@ -169,10 +235,10 @@ impl Server {
         }
         let has_definer =
             self.side != Side::Source || definers::for_source(&mut object, self).await?;
-        let mut created = self.run_create(&object, dialect).await.map(|()| has_definer);
+        let mut created = self.create_in_database(&object, dialect).await.map(|()| has_definer);
         if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
             object.set_definer("");
-            created = self.run_create(&object, dialect).await.map(|()| false);
+            created = self.create_in_database(&object, dialect).await.map(|()| false);
         }
         if object.time_zone.is_some() {
             self.run("SET time_zone = '+00:00'").await?;

@@ -2,9 +2,11 @@
 
 use super::hostile::{DATABASE, Feature, Hostile};
 use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{
     UpCluster,
     import::{ImportCommand, Source},
+    sql,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,4 +71,52 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
         import.ends_with(0, "verify 1 --repair").await?;
     }
     import.ends_with(0, cutover).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> Result<()> {
+    let source = Source::start("d").await?;
+    let mut old = source.server.connect().await?;
+    let setup: [&[u8]; 13] = [
+        b"CREATE DATABASE d COLLATE latin1_bin",
+        b"USE d",
+        b"CREATE TABLE t (id INT PRIMARY KEY, same INT, raw VARBINARY(9), letter VARBINARY(9))",
+        b"CREATE FUNCTION is_same(a VARCHAR(9)) RETURNS INT DETERMINISTIC RETURN a = 'A'",
+        b"CREATE TRIGGER compared BEFORE INSERT ON t FOR EACH ROW \
+          BEGIN DECLARE a VARCHAR(9) DEFAULT 'a'; SET NEW.same = a = 'A', NEW.raw = _binary'\xff\x80'; END",
+        b"ALTER DATABASE d COLLATE utf8mb4_general_ci",
+        b"SET NAMES latin1",
+        b"CREATE TRIGGER spelled BEFORE INSERT ON t FOR EACH ROW SET NEW.letter = _utf8mb4'\xd0\x96'",
+        b"CREATE VIEW v AS SELECT _utf8mb4 0xD096 AS letter",
+        b"SET NAMES utf8mb3",
+        b"CREATE FUNCTION emoji() RETURNS VARBINARY(9) DETERMINISTIC RETURN _utf8mb4'\xf0\x9f\x98\x80'",
+        b"SET NAMES utf8mb4",
+        b"SET GLOBAL div_precision_increment = 8",
+    ];
+    for statement in setup {
+        old.query_drop(statement).await?;
+    }
+    let observe = async |client: &mut Conn, id: u32| {
+        sql::run(client, &[format!("INSERT INTO d.t (id) VALUES ({id})")]).await?;
+        let query = format!(
+            "SELECT same, HEX(raw), HEX(t.letter), HEX(v.letter), d.is_same('a'), HEX(d.emoji()) \
+             FROM d.t, d.v WHERE id = {id}"
+        );
+        let collation = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'd'";
+        anyhow::Ok((sql::rows(client, &query).await?, sql::value(client, collation).await?))
+    };
+    let expected = observe(&mut old, 1).await?;
+
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let (import, from) = (ImportCommand::of(&cluster), source.arguments("d"));
+    let report = format!("{:?}", import.output(&format!("check {from}")).await?);
+    ensure!(report.contains("div_precision_increment"), "{report}");
+    import.ends_with(0, &format!("start {from} --yes")).await?;
+    import.ends_with(0, "cutover 1 --yes --old-server unchanged").await?;
+    let found = observe(&mut cluster.connect().await?, 2).await?;
+    ensure!(found == expected, "the cluster has {found:?}, not {expected:?}");
+    import.ends_with(0, "rollback 1 --yes").await?;
+    let found = observe(&mut old, 3).await?;
+    ensure!(found == expected, "the old server has {found:?}, not {expected:?}");
+    Ok(())
 }

@@ -23,9 +23,13 @@ const REQUIRED: [(&str, &str); 4] = [
     ("binlog_row_value_options", ""),
 ];
 /// The defaults that change what an application's statements do.
-const BEHAVIOR: [&str; 6] = [
+const BEHAVIOR: [&str; 10] = [
     "sql_mode",
     "time_zone",
+    "system_time_zone",
+    "div_precision_increment",
+    "default_week_format",
+    "lc_time_names",
     "tx_isolation",
     "transaction_isolation",
     "lower_case_table_names",
@@ -118,7 +122,8 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
             format!("Set binlog_expire_logs_seconds to {RETENTION_MIN_S} or more."),
         );
     }
-    for name in BEHAVIOR {
+    let uses_system_zone = own.get("time_zone").is_some_and(|it| it == "SYSTEM");
+    for name in BEHAVIOR.into_iter().filter(|it| *it != "system_time_zone" || uses_system_zone) {
         if let Some((old, new)) =
             own.get(name).zip(cluster.get(name)).filter(|(old, new)| old != new)
         {
