@@ -20,7 +20,6 @@ mod replay_check;
 mod retention;
 mod rivals;
 
-mod ansi_quotes;
 mod checked_json;
 pub mod clone;
 mod dump;

@@ -45,3 +45,41 @@ async fn recovery_continues_from_its_point_to_the_requested_time() -> Result<()>
     ensure!(latest.parse::<u64>()? < target_s, "{latest}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn odd_lines_and_collations_are_recovered_from_the_dump_and_the_binlog() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let procedure = |name: &str| {
+        format!("CREATE PROCEDURE d.{name}() SELECT 'a\ndelimiter\nb' AS\ndelimiter\nFROM d.t")
+    };
+    let setup =
+        ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)", &procedure("dumped")];
+    sql::run(&mut client, &setup).await?;
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    let archive = cluster.dir().join("backups/archive");
+    wait_until_archived(&archive).await?;
+    let later = [
+        &procedure("logged"),
+        "CREATE TABLE d.u (id INT PRIMARY KEY,\ndelimiter_char TEXT\nNOT NULL)",
+        "SET collation_connection = utf16_general_ci, time_zone = '+02:00'",
+        "CREATE TABLE d.v (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2020-01-01 00:00:00')",
+        "INSERT INTO d.t VALUES (1)",
+        "INSERT INTO d.v (id) VALUES (1)",
+    ];
+    sql::run(&mut client, &later).await?;
+    wait_until_archived(&archive).await?;
+
+    let recovered = UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+    let (mut old, mut new) = (cluster.connect().await?, recovered.connect().await?);
+    for query in [
+        "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = 'd' ORDER BY routine_name",
+        "SHOW COLUMNS FROM d.u",
+        "SELECT * FROM d.t, d.v",
+    ] {
+        let (expected, found) =
+            (sql::rows(&mut old, query).await?, sql::rows(&mut new, query).await?);
+        ensure!(!found.is_empty() && found == expected, "{query}: {found:?}, not {expected:?}");
+    }
+    Ok(())
+}

@@ -1,7 +1,7 @@
 //! Turns the output of the binlog tools into the script that a recovery runs. It has no account
 //! statements, because the new servers have their own accounts.
 
-use super::ansi_quotes::{mode_of, with_backticks};
+use crate::client_script::for_client;
 use shardline_admin::dialect::Dialect;
 use shardline_router::lexer::{LexError, Lexer, SqlMode};
 use std::io::{self, BufRead, Write};
@@ -29,6 +29,8 @@ const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS `_shardline`\n/*!*/;\n";
 const TABLE_MAP: &[u8] = b"\tTable_map: `";
 /// The longest name of a database or table, in characters.
 const NAME_MAX: usize = 64;
+const MODE_ANSI_QUOTES: u64 = 1 << 2;
+const MODE_NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 
 /// Copies decoded binlog text without its comments, replacing account statements with a no-op.
 pub(super) fn write_script(
@@ -61,10 +63,11 @@ pub(super) fn write_script(
             continue;
         } else if is_about_accounts(&statement) {
             out.write_all(INSTEAD)?;
-        } else if mode.ansi_quotes {
-            out.write_all(&with_backticks(&statement, mode))?;
+        } else if let Some(at) = string_of_setting(&statement) {
+            // The logged session's collation may be one in which no GTID or time zone is found.
+            out.write_all(&[&statement[..at], b"_utf8mb4", &statement[at..]].concat())?;
         } else {
-            out.write_all(&statement)?;
+            out.write_all(&for_client(&statement, mode))?;
         }
         mode = mode_of(&statement).map_or(mode, |it| SqlMode { server_version, ..it });
         statement.clear();
@@ -96,6 +99,25 @@ fn is_complete(text: &[u8], mode: SqlMode) -> bool {
         Ok(tokens) => tokens.tokens.last().is_some_and(|it| it.span.end as usize == text.len()),
         Err(error) => !matches!(error, LexError::Unterminated { .. }),
     }
+}
+
+/// The SQL mode that a statement of the tools sets.
+fn mode_of(statement: &[u8]) -> Option<SqlMode> {
+    let value = str::from_utf8(statement.strip_prefix(b"SET @@session.sql_mode=")?).ok()?;
+    let bits: u64 = value.split('/').next()?.parse().ok()?;
+    Some(SqlMode {
+        ansi_quotes: bits & MODE_ANSI_QUOTES != 0,
+        no_backslash_escapes: bits & MODE_NO_BACKSLASH_ESCAPES != 0,
+        ..SqlMode::default()
+    })
+}
+
+/// Where the value begins, if the tools assign a string to a session variable.
+fn string_of_setting(statement: &[u8]) -> Option<usize> {
+    const HEAD: &[u8] = b"SET @@session.";
+    statement.trim_ascii_start().get(..HEAD.len()).filter(|it| it.eq_ignore_ascii_case(HEAD))?;
+    let at = statement.iter().position(|byte| *byte == b'\'')?;
+    statement[..at].trim_ascii_end().ends_with(b"=").then_some(at)
 }
 
 fn is_about_accounts(statement: &[u8]) -> bool {
