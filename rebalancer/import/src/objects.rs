@@ -12,7 +12,7 @@ use crate::{
     literal_bytes::restore_strings,
     server::Server,
 };
-use shardline_binlog::Family;
+use shardline_binlog::{Family, undo};
 use shardline_codec::Query;
 use shardline_ddl::information_schema::collation_sql;
 use shardline_meta_client::MetaClient;
@@ -199,8 +199,11 @@ impl Server {
     /// Runs an object's `CREATE` with its collation. A routine also keeps its character set.
     async fn run_create(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
         let (mut create, set) = (object.create.clone().into_bytes(), &object.character_set);
+        // One statement sets all, because no mode's name is found in a collation of utf16.
+        let mut settings =
+            format!("SET sql_mode = {}", quote_string(&dialect.sql_mode(&object.sql_mode)));
         if let Some(collation) = dialect.collation(&object.collation) {
-            let mut settings = format!("SET collation_connection = {}", quote_string(collation));
+            settings += &format!(", collation_connection = {}", quote_string(collation));
             if matches!(object.kind, ObjectKind::Function | ObjectKind::Procedure)
                 && !set.starts_with("utf8")
             {
@@ -210,10 +213,11 @@ impl Server {
                 create = data_encoding::HEXUPPER.decode(digits.as_bytes()).unwrap_or_default();
                 settings += &format!(", character_set_client = {set}");
             }
-            self.run(settings).await?;
         }
-        let done = self.run_in_mode(&create, &dialect.sql_mode(&object.sql_mode)).await;
-        self.run("SET NAMES utf8mb4").await.and(done)
+        self.run(settings).await?;
+        let done = self.run(create).await;
+        self.run("SET NAMES utf8mb4").await?;
+        self.run(undo::SESSION[1]).await.and(done)
     }
 
     pub(crate) async fn drop_object(&mut self, kind: ObjectKind, name: &Name) -> Result<()> {

@@ -77,7 +77,7 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
 async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> Result<()> {
     let source = Source::start("d").await?;
     let mut old = source.server.connect().await?;
-    let setup: [&[u8]; 13] = [
+    let setup: [&[u8]; 15] = [
         b"CREATE DATABASE d COLLATE latin1_bin",
         b"USE d",
         b"CREATE TABLE t (id INT PRIMARY KEY, same INT, raw VARBINARY(9), letter VARBINARY(9))",
@@ -90,6 +90,8 @@ async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> R
         b"CREATE VIEW v AS SELECT _utf8mb4 0xD096 AS letter",
         b"SET NAMES utf8mb3",
         b"CREATE FUNCTION emoji() RETURNS VARBINARY(9) DETERMINISTIC RETURN _utf8mb4'\xf0\x9f\x98\x80'",
+        b"SET collation_connection = utf16_general_ci",
+        b"CREATE TRIGGER wide BEFORE INSERT ON t FOR EACH ROW SET NEW.same = NEW.same + LENGTH('a')",
         b"SET NAMES utf8mb4",
         b"SET GLOBAL div_precision_increment = 8",
     ];
