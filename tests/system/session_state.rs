@@ -302,5 +302,15 @@ async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
         ensure!(sql::rows(&mut client, settings).await? == before, "{update}");
         client.close(binary).await?;
     }
+
+    // The servers differ in the collation of parameters.
+    let mut answers = Vec::new();
+    for mut client in [client, cluster.shards[0].connect().await?] {
+        sql::run(&mut client, &[names("utf8mb4_general_ci")]).await?;
+        let compare = client.prep("SELECT IF(? = ?, 'same', 'other')").await?;
+        sql::run(&mut client, &[names("utf8mb4_bin")]).await?;
+        answers.push(client.exec_first::<String, _, _>(&compare, ("a", "A")).await?);
+    }
+    ensure!(answers[0] == answers[1], "{answers:?}");
     Ok(())
 }

@@ -61,9 +61,11 @@ impl PreparedContext {
 
         let sql_mode = if mentions(b"sql_mode") { None } else { self.set_sql_mode(exec) };
         let own = exec.state.names().clone();
-        // Parameters are converted to the character set of the collation.
+        // MariaDB gives parameters the collation of the execution. Both servers convert them to its
+        // character set.
         let keeps_parameters = !has(TokenKind::Parameter)
-            || own.collation().split('_').next() == self.collation.split('_').next();
+            || (!exec.mode.is_mariadb()
+                && own.collation().split('_').next() == self.collation.split('_').next());
         let names = Names::new(own.client(), own.results(), &self.collation).ok();
         let names = names.filter(|it| {
             *it != own && has(TokenKind::String) && keeps_parameters && !uses_collation
