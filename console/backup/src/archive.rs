@@ -39,6 +39,7 @@ mod files;
 mod large_statements;
 pub mod lifted_constraints;
 mod replay_script;
+mod script;
 mod server_programs;
 mod shard_load;
 mod unresolved;

@@ -1,7 +1,6 @@
 //! Backups: `logical` writes and restores consistent backups of all shards, and `archive` keeps
 //! binlogs and base copies for point-in-time recovery.
 pub mod archive;
-mod client_script;
 mod empty_geometry;
 mod engines;
 mod error_log;

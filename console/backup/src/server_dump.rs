@@ -100,7 +100,7 @@ pub fn write_script(
     catalog: &Catalog,
     out: impl std::io::Write,
 ) -> Result<DumpPosition, OperationError> {
-    block_on(dump(address, account, catalog, &mut sink::Script::new(out)))
+    block_on(dump(address, account, catalog, &mut sink::Script(out)))
 }
 
 /// Some rows of a table.
@@ -142,7 +142,7 @@ pub fn write_rows(
         let mut control = Source::open(address, account).await?;
         let mut snapshot = Source::open(address, account).await?;
         snapshot.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
-        let sink = &mut sink::Script::new(out);
+        let sink = &mut sink::Script(out);
         sink.execute(shardline_codec::SESSION.as_bytes()).await?;
         sink.execute(load_settings(control.connection.family()).as_bytes()).await?;
         for RowSelection { database, table, condition, staging_table } in selections {

@@ -51,7 +51,9 @@ async fn odd_lines_and_collations_are_recovered_from_the_dump_and_the_binlog() -
     let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
     let mut client = cluster.connect().await?;
     let procedure = |name: &str| {
-        format!("CREATE PROCEDURE d.{name}() SELECT 'a\ndelimiter\nb' AS\ndelimiter\nFROM d.t")
+        format!(
+            "CREATE PROCEDURE d.{name}() SELECT /*+ \\q */ 'a\\\nb' AS\ndelimiter\n, 1 /*c*/état --\u{1}it's\nFROM d.t"
+        )
     };
     let setup =
         ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)", &procedure("dumped")];
@@ -62,6 +64,8 @@ async fn odd_lines_and_collations_are_recovered_from_the_dump_and_the_binlog() -
     let later = [
         &procedure("logged"),
         "CREATE TABLE d.u (id INT PRIMARY KEY,\ndelimiter_char TEXT\nNOT NULL)",
+        "INSERT INTO d.u VALUES (1, '')",
+        "ALTER TABLE d.u ADD broken VARCHAR(9) DEFAULT 'a\\\nb'",
         "SET collation_connection = utf16_general_ci, time_zone = '+02:00'",
         "CREATE TABLE d.v (id INT PRIMARY KEY, at TIMESTAMP DEFAULT '2020-01-01 00:00:00')",
         "INSERT INTO d.t VALUES (1)",
@@ -75,7 +79,7 @@ async fn odd_lines_and_collations_are_recovered_from_the_dump_and_the_binlog() -
     for query in [
         "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = 'd' ORDER BY routine_name",
         "SHOW COLUMNS FROM d.u",
-        "SELECT * FROM d.t, d.v",
+        "SELECT * FROM d.t, d.u, d.v",
     ] {
         let (expected, found) =
             (sql::rows(&mut old, query).await?, sql::rows(&mut new, query).await?);

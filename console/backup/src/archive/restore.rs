@@ -13,7 +13,7 @@ use super::{
     replay_plan::{BinlogRange, ReplayPlan},
     rivals, server_programs,
     shard_load::{ShardLoad, without_idle_domains},
-    tools::{LoginFile, Toolset},
+    tools::Toolset,
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
 use shardline_admin::{
@@ -247,7 +247,6 @@ impl RecoveryPlan {
                 let load = ShardLoad {
                     place,
                     shard,
-                    login: LoginFile::write(&home.scratch, &home.address, &login, kit.dialect)?,
                     log: home.scratch.with_extension("said"),
                     address: home.address,
                     account: login,

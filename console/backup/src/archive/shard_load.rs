@@ -7,38 +7,46 @@ use super::{
     log_file::{files_after, start},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
-    replay_script::write_script,
-    tools::{LoginFile, Tool, Toolset},
+    replay_script,
+    script::Script,
+    tools::{Tool, Toolset},
 };
 use crate::{logical::session::Session, server_dump::block_on};
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
 use shardline_model::{catalog::ServerAddress, id::ShardId};
-use shardline_mysql::account::Account;
+use shardline_mysql::{
+    account::{Account, endpoint},
+    connection::{Connection, Error},
+};
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, BufWriter, Write},
+    io::{self, BufRead, BufReader},
     path::{Path, PathBuf},
-    process::{ChildStdin, Stdio},
+    process::Stdio,
+    time::Duration,
 };
 
 /// Maximum number of constraints that a load lifts.
 const LIFTED_MAX: usize = 1_000;
-/// The largest packet size that the servers accept.
-const PACKETS: &str = "--max-allowed-packet=1G";
+/// Timeout of one statement, which may rebuild a large table.
+const STATEMENT_MAX: Duration = Duration::from_secs(7 * 86_400);
+const ER_BAD_FIELD_ERROR: u16 = 1054;
+/// The binary log does not record that a session had lifted these checks.
+const UNLOGGED_SETTINGS: &str =
+    "SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */";
 /// MariaDB does not log a replayed transaction that has only savepoints. If that was the last one,
 /// this statement takes its GTID, so that the server shows the position that it has reached.
-const CONSUME_LAST_GTID: &str = "\nEXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0, \
-     'CREATE DATABASE IF NOT EXISTS _shardline', 'DO 0');\n";
+const CONSUME_LAST_GTID: &str = "EXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0, \
+     'CREATE DATABASE IF NOT EXISTS _shardline', 'DO 0')";
 
 pub(super) struct ShardLoad {
     pub(super) place: ArchiveDir,
     pub(super) shard: ShardId,
     pub(super) address: ServerAddress,
     pub(super) account: Account,
-    pub(super) login: LoginFile,
     pub(super) kit: Toolset,
-    /// The file for the client's errors.
+    /// The path, but for their extensions, of temporary files.
     pub(super) log: PathBuf,
 }
 
@@ -74,7 +82,6 @@ impl ShardLoad {
                 tracing::error!(%error, "cannot check the indexes on virtual columns; create them again")
             }
         }
-        drop(std::fs::remove_file(&self.log));
         Ok(pending)
     }
 
@@ -107,51 +114,79 @@ impl ShardLoad {
         Ok(())
     }
 
-    /// Runs a compressed script. `lifted` is from earlier attempts.
+    /// Runs a compressed script to its end, and returns its first error. `lifted` is from earlier attempts.
     fn load(&self, path: &Path, lifted: &[Lifted]) -> Result<(), OperationError> {
-        self.run_client(&["--force"], |mut stdin| {
-            stdin.write_all(b"SET SESSION sql_log_bin = 0;\n")?;
-            let mut dump = zstd::Decoder::new(open(path).map_err(io::Error::other)?)?;
-            if lifted.is_empty() {
-                return io::copy(&mut dump, &mut stdin).map(drop);
-            }
-            let mut pending = lifted.iter();
-            for line in BufReader::new(dump).split(b'\n') {
-                let line = line?;
-                if line.starts_with(b"INSERT ") {
-                    pending.try_for_each(|it| writeln!(stdin, "{};", it.lift))?;
-                }
+        let unreadable = |error: io::Error| {
+            OperationError::failed("files", format!("cannot read {}: {error}", path.display()))
+        };
+        let dump = zstd::Decoder::new(File::open(path).map_err(unreadable)?).map_err(unreadable)?;
+        let mut script = Script::new(BufReader::new(dump), self.kit.dialect);
+        block_on(async {
+            let mut server = self.connect("SET SESSION sql_log_bin = 0").await?;
+            let (mut pending, mut first_error) = (lifted.iter(), None);
+            while let Some(statement) = script.next_statement().map_err(unreadable)? {
                 // The first attempt has run this.
-                if !line.starts_with(b"SET GLOBAL gtid_purged") {
-                    stdin.write_all(&line)?;
-                    stdin.write_all(b"\n")?;
+                if !lifted.is_empty() && statement.starts_with(b"SET GLOBAL gtid_purged") {
+                    continue;
+                }
+                let lifts = pending.by_ref().take(if statement.starts_with(b"INSERT ") {
+                    usize::MAX
+                } else {
+                    0
+                });
+                for sql in lifts.map(|it| it.lift.as_bytes()).chain([&statement[..]]) {
+                    match server.run(sql).await {
+                        Ok(_) => {}
+                        Err(Error::Refused(error))
+                            if is_of_invalid_trigger(error.code, &error.message_text()) =>
+                        {
+                            tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
+                        }
+                        Err(error @ Error::Refused(_)) => first_error = first_error.or(Some(error)),
+                        Err(error) => return Err(self.failed(&first_error.unwrap_or(error))),
+                    }
                 }
             }
+            server.quit();
+            first_error.map_or(Ok(()), |error| Err(self.failed(&error)))
+        })
+    }
+
+    /// Runs the statements that a binlog tool prints, until one fails.
+    fn apply(&self, text: impl BufRead) -> Result<(), OperationError> {
+        let mut script = Script::new(text, self.kit.dialect);
+        let unreadable = |error: io::Error| self.kit.tool(Tool::Binlog).failed(&error.to_string());
+        block_on(async {
+            let mut server = self.connect(UNLOGGED_SETTINGS).await?;
+            while let Some(statement) = script.next_statement().map_err(unreadable)? {
+                for sql in replay_script::adapt(statement) {
+                    server.run(&sql).await.map_err(|error| self.failed(&error))?;
+                }
+            }
+            if self.kit.dialect == Dialect::Mariadb {
+                server.one(CONSUME_LAST_GTID).await.map_err(|error| self.failed(&error))?;
+            }
+            server.quit();
             Ok(())
         })
     }
 
-    /// Runs the command-line client to completion, with `write` feeding its stdin.
-    fn run_client(
-        &self,
-        options: &[&str],
-        write: impl FnOnce(ChildStdin) -> io::Result<()>,
-    ) -> Result<(), OperationError> {
-        let Self { kit, login, log, .. } = self;
-        let (mut client, tool) = (kit.command(Tool::Client)?, kit.tool(Tool::Client));
-        client
-            .arg(login.argument())
-            .args(["--binary-mode", "--comments", PACKETS])
-            .args(options)
-            .stdin(Stdio::piped());
-        client.stdout(Stdio::null()).stderr(self.place.create(log)?);
-        let mut client = tool.start(&mut client)?;
-        let written = client.stdin.take().map_or(Ok(()), write);
-        let status = client.wait().map_err(|error| tool.failed(&error.to_string()))?;
-        // The server's error is more useful than a broken pipe.
-        check_client_errors(tool, log)?;
-        tool.ended(status, log)?;
-        written.map_err(|error| tool.failed(&error.to_string()))
+    async fn connect(&self, settings: &str) -> Result<Connection, OperationError> {
+        let opened = async {
+            let mut server = Connection::open(&endpoint(&self.address, &self.account)).await?;
+            server.timeout = STATEMENT_MAX;
+            server.one("SET NAMES utf8mb4").await?;
+            server.one(settings).await.map(|_| server)
+        };
+        opened.await.map_err(|error| self.failed(&error))
+    }
+
+    fn failed(&self, error: &Error) -> OperationError {
+        OperationError::failed("program", format!("cannot load shard {}: {error}", self.shard))
+            .hint(
+                "if the original's servers had plugins, keys or other settings, run `up --archive` \
+             with a --config file that has them in local.options",
+            )
     }
 
     /// Replays one binlog range.
@@ -199,19 +234,7 @@ impl ShardLoad {
         reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
         let mut reader = tool.start(&mut reader)?;
         let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
-        let applied = self.run_client(&[], |mut stdin| {
-            // The binary log does not record that a session had lifted these checks.
-            stdin.write_all(
-                b"SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */;\n",
-            )?;
-            if let Some(text) = text {
-                write_script(text, BufWriter::with_capacity(1 << 20, &mut stdin), kit.dialect)?;
-            }
-            match kit.dialect {
-                Dialect::Mariadb => stdin.write_all(CONSUME_LAST_GTID.as_bytes()),
-                Dialect::Mysql => Ok(()),
-            }
-        });
+        let applied = text.map_or(Ok(()), |text| self.apply(text));
         let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
         copies.iter().for_each(|file| drop(std::fs::remove_file(file)));
         applied?;
@@ -228,27 +251,9 @@ pub(super) fn without_idle_domains(to: &ExecutedGtids, from: &ExecutedGtids) -> 
     ExecutedGtids::Mariadb(active.collect())
 }
 
-/// Fails on any error that the client has passed over, except for a trigger that names a dropped
-/// column. Dumps from `mariadb-dump` may have one, and a server does not create it.
-fn check_client_errors(tool: Tool, log: &Path) -> Result<(), OperationError> {
-    for line in BufReader::new(open(log)?).split(b'\n') {
-        let line = line.map_err(|error| tool.failed(&error.to_string()))?;
-        let error = String::from_utf8_lossy(&line);
-        let is_of_trigger = [" in 'NEW'", " in 'OLD'"].iter().any(|end| error.ends_with(end));
-        if error.starts_with("ERROR 1054 ") && is_of_trigger {
-            tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
-        } else if error.starts_with("ERROR") {
-            return Err(tool.failed(&error).hint(
-                "if the original's servers had plugins, keys or other settings, run `up --archive` \
-                 with a --config file that has them in local.options",
-            ));
-        }
-    }
-    Ok(())
-}
-
-fn open(path: &Path) -> Result<File, OperationError> {
-    File::open(path).map_err(|error| {
-        OperationError::failed("files", format!("cannot open {}: {error}", path.display()))
-    })
+/// Whether a trigger names a dropped column. Dumps from `mariadb-dump` may have one, and a server
+/// does not create it.
+fn is_of_invalid_trigger(code: u16, message: &str) -> bool {
+    code == ER_BAD_FIELD_ERROR
+        && [" in 'NEW'", " in 'OLD'"].iter().any(|end| message.ends_with(end))
 }

@@ -97,7 +97,7 @@ pub(crate) fn write_script(
         writeln!(out, "{STARTUP_MARK}{}", serde_json::json!(settings))
             .map_err(|it| source.failed(it))?;
 
-        let sink = &mut Script::new(out);
+        let sink = &mut Script(out);
         dump_time_zones(address, account, sink).await?;
         for name in VARIABLES {
             if source.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?.is_empty() {
