@@ -9,6 +9,8 @@ use std::io::{self, BufRead};
 const TABLE_MAP: &[u8] = b"\tTable_map: `";
 /// The longest name of a database or table, in characters.
 const NAME_MAX: usize = 64;
+/// In these, a backslash or a backtick may be the second byte of a character.
+const ASCII_UNSAFE: [&[u8]; 5] = [b"big5", b"cp932", b"gb18030", b"gbk", b"sjis"];
 const MODE_ANSI_QUOTES: u64 = 1 << 2;
 const MODE_NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
 
@@ -21,6 +23,8 @@ pub(super) struct Script<R> {
     mode: SqlMode,
     /// Whether a logged statement is to come. It may start with any comment.
     is_in_query_event: bool,
+    /// Whether the client character set is one that the lexer cannot read.
+    is_ascii_unsafe: bool,
 }
 
 impl<R: BufRead> Script<R> {
@@ -28,7 +32,14 @@ impl<R: BufRead> Script<R> {
         // A server logs and prints only the versioned comments that it runs.
         let server_version = if dialect == Dialect::Mariadb { 999_998 } else { 99_999 };
         let mode = SqlMode { server_version, ..SqlMode::default() };
-        Self { text, line: Vec::new(), delimiter: b";".to_vec(), mode, is_in_query_event: false }
+        Self {
+            text,
+            line: Vec::new(),
+            delimiter: b";".to_vec(),
+            mode,
+            is_in_query_event: false,
+            is_ascii_unsafe: false,
+        }
     }
 
     /// Returns the next statement, without its delimiter.
@@ -40,7 +51,8 @@ impl<R: BufRead> Script<R> {
             }
             statement.extend_from_slice(&self.line);
             let text = statement.trim_ascii_end();
-            if self.line.trim_ascii_end().ends_with(&self.delimiter) && is_complete(text, self.mode)
+            if self.line.trim_ascii_end().ends_with(&self.delimiter)
+                && (self.is_ascii_unsafe || is_complete(text, self.mode))
             {
                 let length = text[..text.len() - self.delimiter.len()].trim_ascii_end().len();
                 statement.truncate(length);
@@ -74,6 +86,9 @@ impl<R: BufRead> Script<R> {
     }
 
     fn observe(&mut self, statement: &[u8]) {
+        if let Some(name) = charset_set_by(statement) {
+            self.is_ascii_unsafe = ASCII_UNSAFE.contains(&name);
+        }
         // The tools put the delimiter of a logged statement on a line of its own.
         if self.line.trim_ascii_end() == self.delimiter {
             self.is_in_query_event = false;
@@ -102,6 +117,19 @@ fn is_complete(text: &[u8], mode: SqlMode) -> bool {
         Ok(tokens) => tokens.tokens.last().is_some_and(|it| it.span.end as usize == text.len()),
         Err(error) => !matches!(error, LexError::Unterminated { .. }),
     }
+}
+
+/// The client character set that a statement sets, or a word that is none if it restores one.
+fn charset_set_by(statement: &[u8]) -> Option<&[u8]> {
+    const VARIABLE: &[u8] = b"character_set_client";
+    let starts: [&[u8]; 2] = [b"/*!\\C ", b"SET NAMES "];
+    let rest = starts.iter().find_map(|it| statement.strip_prefix(*it)).or_else(|| {
+        let items =
+            statement.strip_prefix(b"/*!50003 ").unwrap_or(statement).strip_prefix(b"SET ")?;
+        let mut items = items.split(|byte| *byte == b',').take_while(|it| !it.starts_with(b"@"));
+        items.find_map(|it| it.trim_ascii_start().strip_prefix(VARIABLE))
+    })?;
+    rest.split(|byte| !byte.is_ascii_alphanumeric()).find(|word| !word.is_empty())
 }
 
 /// If the statement sets the SQL mode, whether that has `ANSI_QUOTES` and `NO_BACKSLASH_ESCAPES`.
@@ -153,6 +181,22 @@ mod tests {
                 "DELIMITER /*!*/;\nSET TIMESTAMP=1/*!*/;\n{sql}\n/*!*/;\n# at 9\nDELIMITER ;\nROLLBACK;\n"
             );
             assert_eq!(split(&log), ["SET TIMESTAMP=1", sql, "ROLLBACK"]);
+        }
+    }
+
+    #[test]
+    fn a_second_byte_that_is_a_backslash_escapes_nothing() {
+        let create = b"CREATE PROCEDURE p() DO '\x95\\'";
+        for set in [
+            "/*!\\C sjis */",
+            "SET time_zone = 'UTC', character_set_client = 'sjis', sql_mode = ''",
+            "/*!50003 SET character_set_client  = sjis */",
+        ] {
+            let rest = b"\n;;\nSET NAMES utf8mb4;;\nDO ';;\n';;\n";
+            let text = [b"DELIMITER ;;\n", set.as_bytes(), b";;\n", create, rest].concat();
+            let mut script = Script::new(&text[..], Dialect::Mariadb);
+            let all = Vec::from_iter(std::iter::from_fn(|| script.next_statement().expect("read")));
+            assert_eq!(all, [set.as_bytes(), create, b"SET NAMES utf8mb4", b"DO ';;\n'"]);
         }
     }
 
