@@ -6,6 +6,9 @@ use shardline_admin::error::OperationError;
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::ShownTable;
 
+/// Workers that meet the same constraint alter it one at a time. At once, one can get error 3822.
+static LIFTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// The constraint that an ER_CHECK_CONSTRAINT_VIOLATED names.
 pub(crate) fn violated_check(error: &str) -> Option<&str> {
     let message = error.split_once("ERROR 3819 ")?.1;
@@ -23,6 +26,7 @@ pub(super) async fn insert(
         let name = violated_check(&error.message).map(quote_identifier);
         let name = name.filter(|it| !lifted.contains(it)).ok_or(error)?;
         let alter = format!("ALTER TABLE {table} ALTER CHECK {name} NOT ENFORCED");
+        let _turn = LIFTING.lock().await;
         session.run_with_retries(alter.as_bytes()).await?;
         lifted.push(name);
     }
