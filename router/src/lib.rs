@@ -46,6 +46,7 @@ pub use session::{routine::function_dependencies, trigger};
 pub mod shared_locks;
 pub mod side_effects;
 mod splice;
+pub mod stored_text;
 pub use splice::{literal_text, utf8_literal};
 pub mod access_set;
 use shardline_lexer::statement_digest;

@@ -152,6 +152,7 @@ fn plan(
         return Err(Refusal::of_parameters());
     }
     reserved::names(&tokens)?;
+    crate::stored_text::check(&tokens)?;
     let plan = match session::recognise(&tokens, view.database)? {
         Recognised::Statement => {
             let template = planner::plan(&tokens, view, catalog)?;

@@ -32,16 +32,18 @@ pub mod archiver;
 pub mod generation;
 pub mod mirror;
 
+mod binlog_script;
 mod binlog_window;
 mod consistent_cut;
+mod dump_script;
 pub mod fetch;
 mod files;
 mod large_statements;
 pub mod lifted_constraints;
+mod omitted_objects;
 mod replay_script;
-mod script;
 mod server_programs;
-mod shard_load;
+pub mod shard_load;
 mod unresolved;
 
 pub mod restore;

@@ -218,7 +218,8 @@ impl Rebuild {
             replica.execute("SET SESSION wait_timeout = 604800").await?;
             coverage = readable::check(supervisor.member(&shard.primary)).await?;
         }
-        if has_data && !replays_log && replica.dialect == Dialect::Mariadb {
+        // A replay may fail, and then only a dump can rebuild the replica.
+        if has_data && replica.dialect == Dialect::Mariadb {
             let catalog = supervisor.catalog();
             tokio::select! {
                 checked = check_definitions(&shard.primary, &replica.account, &catalog) => checked?,

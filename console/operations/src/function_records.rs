@@ -34,7 +34,9 @@ impl Operations {
         let databases = Vec::from_iter(catalog.databases.keys().cloned());
         let is_function = |kind: &str, _: &str, _: &str| kind == "FUNCTION";
 
-        for function in objects::read_verbatim(&mut server, &databases, is_function).await? {
+        for function in
+            objects::read_verbatim(&mut server, &objects::KINDS, &databases, is_function).await?
+        {
             let (catalog, found) = (self.control.catalog(), dependencies_of(&function));
             let Some(known) = catalog.function(&function.database, &function.name) else {
                 continue;

@@ -6,10 +6,10 @@ use shardline_admin::{
     exit::{ExitReason, Failure},
     server::Server,
 };
-use shardline_backup::archive::lifted_constraints::{PendingDdl, block_tables};
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
+use shardline_backup::archive::{lifted_constraints::block_tables, shard_load::Leftovers};
 use shardline_backup::server_dump::{environment::VARIABLES, zone_rules::ZoneRules};
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
@@ -35,8 +35,7 @@ pub(super) struct RestoredState {
     catalog: Catalog,
     /// The settings that the servers have taken from the original's.
     options: BTreeSet<String>,
-    /// The constraints and indexes to create again.
-    lifted: BTreeSet<PendingDdl>,
+    leftovers: Leftovers,
     /// The rules that keep clients from tables without their constraints.
     blocked: Vec<String>,
     lives: BTreeSet<Incarnation>,
@@ -136,7 +135,7 @@ pub(super) async fn restore_servers(
         roots: None,
     };
     let own = server_options(&homes, &login).await?;
-    let lifted = past.bring(&homes, &login).await?;
+    let leftovers = past.bring(&homes, &login).await?;
     for shard in &seed.shards {
         drop(fs::remove_file(&folder.zone_files(&shard.name)[0]));
     }
@@ -150,11 +149,11 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
-    let blocked = block_tables(&mut catalog, &lifted)?;
+    let blocked = block_tables(&mut catalog, &leftovers.lifted)?;
     let mut restored = RestoredState {
         catalog,
         options,
-        lifted,
+        leftovers,
         blocked,
         lives: BTreeSet::new(),
         numbers: BTreeMap::new(),
@@ -191,7 +190,7 @@ async fn server_options(
 }
 
 impl RestoredState {
-    /// Names the settings that a restart would lose, and the lifted constraints.
+    /// Names the settings that a restart would lose, the missing objects and the lifted constraints.
     pub(super) fn warnings(&self) -> Vec<String> {
         let options = Vec::from_iter(self.options.iter().cloned()).join(" ");
         let options = (!options.is_empty()).then(|| {
@@ -199,10 +198,11 @@ impl RestoredState {
                 "to keep the original's settings after a restart, add to local.options: {options}"
             )
         });
-        let lifted = BTreeSet::from_iter(self.lifted.iter().map(|it| &it.sql)).into_iter().map(|sql| {
+        let lifted = BTreeSet::from_iter(self.leftovers.lifted.iter().map(|it| &it.sql)).into_iter().map(|sql| {
             format!("a constraint or index depends on the session; before you admit clients, run with the application's time zone and SQL mode: {sql}")
         });
-        options.into_iter().chain(self.blocked.iter().cloned()).chain(lifted).collect()
+        let others = self.leftovers.omitted.iter().chain(&self.blocked).cloned();
+        options.into_iter().chain(others).chain(lifted).collect()
     }
 
     /// Writes the restored state to a new metadata service.

@@ -103,6 +103,11 @@ impl Session {
                 self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
+            Some((Rewrite::NormalizeDefinition, _)) => {
+                let text = shardline_router::stored_text::normalize(sql, self.exec.mode);
+                let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
+                return Box::pin(self.describe_statement(&text, protocol)).await;
+            }
             Some((Rewrite::ConvertNames, _)) => {
                 let examine = async |own: &mut Self, text: &[u8]| {
                     Box::pin(own.describe_statement(text, protocol)).await

@@ -169,8 +169,7 @@ impl Server {
         Ok(rows?.first().and_then(|row| row.get(place)?.as_deref()).unwrap_or_default().to_vec())
     }
 
-    /// Runs an object's `CREATE` while its database has the collation that it had then. The origin's
-    /// current one is set afterwards, so that a retry repairs an interruption.
+    /// Runs an object's `CREATE` while its database has the collation that it had then.
     async fn create_in_database(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
         let collations = object
             .database_collations
@@ -307,6 +306,11 @@ pub(crate) async fn sync(
     let Pair { origin, target, dialect } = pair;
     let (mut missing, mut kept) = (Vec::new(), left_behind(target, job).await?);
     let has_triggers = target.side == Side::Cluster;
+    // An interrupted attempt may have left a database with the collation of one of its programs.
+    for database in job.settings.databases.iter().filter(|_| kinds.contains(&ObjectKind::Function))
+    {
+        crate::tables::define_database((origin, target), dialect, database).await?;
+    }
     for &kind in kinds.iter().filter(|kind| has_triggers || **kind != ObjectKind::Trigger) {
         for database in job.settings.databases.clone() {
             let wanted = origin.objects(&database, kind).await?;

@@ -22,6 +22,7 @@ use std::ops::Range;
 
 /// Maximum number of tokens between CREATE and the object type.
 const HEAD_TOKENS_MAX: usize = 12;
+const VIEW_HEAD_TOKENS_MAX: usize = 18;
 /// The types of stored program.
 const PROGRAMS: [&str; 4] = ["PROCEDURE", "FUNCTION", "TRIGGER", "EVENT"];
 /// Keywords that start a compound statement.
@@ -126,12 +127,24 @@ fn creates_program(tokens: &Tokens<'_>, first: usize) -> bool {
     kind.is_some_and(|at| PROGRAMS.iter().any(|word| tokens.is_keyword(at, word)))
 }
 
+/// Finds the object type keyword of a CREATE or ALTER that defines a view or a stored program.
+pub(crate) fn defined_object(tokens: &Tokens<'_>) -> Option<usize> {
+    let defines = tokens.is_keyword(0, "CREATE") || tokens.is_keyword(0, "ALTER");
+    // `ALGORITHM`, `DEFINER` and `SQL SECURITY` may precede a view's keyword.
+    let mut head = (0..VIEW_HEAD_TOKENS_MAX).take_while(|_| defines);
+    let at = head.find(|at| is_object_keyword(tokens, *at))?;
+    PROGRAMS.iter().chain(&["VIEW"]).any(|word| tokens.is_keyword(at, word)).then_some(at)
+}
+
 /// Finds the first object type keyword of the statement that starts at `first`.
 fn object_keyword(tokens: &Tokens<'_>, first: usize) -> Option<usize> {
+    (first..first + HEAD_TOKENS_MAX).find(|at| is_object_keyword(tokens, *at))
+}
+
+fn is_object_keyword(tokens: &Tokens<'_>, at: usize) -> bool {
     let others =
         ["TABLE", "VIEW", "INDEX", "DATABASE", "SCHEMA", "USER", "ROLE", "SEQUENCE", "PREPARE"];
-    (first..first + HEAD_TOKENS_MAX)
-        .find(|at| PROGRAMS.iter().chain(&others).any(|word| tokens.is_keyword(*at, word)))
+    PROGRAMS.iter().chain(&others).any(|word| tokens.is_keyword(at, word))
 }
 
 /// Whether this is the function IF() or REPEAT(), recognized by a comma between arguments.

@@ -41,6 +41,7 @@ mod overwrites;
 mod partial_drops;
 mod paused;
 mod physical_dumps;
+mod program_texts;
 mod rebuild_order;
 mod rebuilds;
 mod recovered_moves;

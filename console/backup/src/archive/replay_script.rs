@@ -18,8 +18,9 @@ const ABOUT_ACCOUNTS: [&str; 12] = [
 ];
 /// A no-op that replaces a dropped statement, because every GTID must be consumed.
 const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS _shardline";
-/// A database's name is logged in UTF-8, whatever the character set of the statement before it.
-const AROUND_USE: [&[u8]; 2] = [
+/// A server writes these statements itself, in UTF-8, whatever the session's character set.
+const GENERATED: [&[u8]; 3] = [b"use ", b"SAVEPOINT ", b"ROLLBACK TO "];
+const AROUND_GENERATED: [&[u8]; 2] = [
     b"SET @shardline_client = @@character_set_client, character_set_client = utf8mb4",
     b"SET character_set_client = @shardline_client",
 ];
@@ -31,8 +32,8 @@ pub(super) fn adapt(statement: Vec<u8>) -> Vec<Vec<u8>> {
         Vec::new()
     } else if is_about_accounts(&statement) {
         vec![INSTEAD.to_vec()]
-    } else if statement.starts_with(b"use ") {
-        vec![AROUND_USE[0].to_vec(), statement, AROUND_USE[1].to_vec()]
+    } else if GENERATED.iter().any(|it| statement.starts_with(it)) && !statement.is_ascii() {
+        vec![AROUND_GENERATED[0].to_vec(), statement, AROUND_GENERATED[1].to_vec()]
     } else if let Some(at) = string_of_setting(&statement) {
         // The logged session's collation may be one in which no GTID or time zone is found.
         vec![[&statement[..at], b"_utf8mb4", &statement[at..]].concat()]

@@ -5,14 +5,13 @@ use super::{
     consistent_cut::{LocalTransaction, compute_cut},
     directory::ArchiveDir,
     files::unpack,
-    lifted_constraints::PendingDdl,
     point_index::RecoveryTarget,
     record::{DumpFormat, RecoveryPoint},
     recovered_catalog::inherited,
     replay_check::{DumpCheck, plan_point},
     replay_plan::{BinlogRange, ReplayPlan},
     rivals, server_programs,
-    shard_load::{ShardLoad, without_idle_domains},
+    shard_load::{Leftovers, ShardLoad, without_idle_domains},
     tools::Toolset,
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
@@ -192,8 +191,7 @@ impl RecoveryPlan {
         self.remainder.as_ref().map_or(self.point.at_ms, |it| it.until_s * 1_000)
     }
 
-    /// Restores all shards to the state that a crash at the recovery point would have left. Returns
-    /// the statements that enforce the constraints which it had to lift.
+    /// Restores all shards to the state that a crash at the recovery point would have left.
     ///
     /// # Errors
     /// A file is corrupt or a server returns an error. The servers are then unusable.
@@ -201,12 +199,12 @@ impl RecoveryPlan {
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<BTreeSet<PendingDdl>, OperationError> {
+    ) -> Result<Leftovers, OperationError> {
         let past = self.clone();
         let past = blocking(move || past.advance_to_consistent_cut()).await?;
         // Avoid a flush per transaction: after a power loss the restore starts over anyway.
         let usual = relax_durability(homes, login).await?;
-        let lifted = past.load_all(homes, login).await?;
+        let loaded = past.load_all(homes, login).await?;
         for (shard, settings) in usual {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
@@ -216,19 +214,21 @@ impl RecoveryPlan {
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }
+        let mut all = Leftovers::default();
+        for Leftovers { lifted, omitted } in loaded {
+            all.lifted.extend(lifted);
+            all.omitted.extend(omitted);
+        }
         // An undrop names what a table in the recycle bin lacks.
-        Ok(lifted
-            .into_iter()
-            .flatten()
-            .filter(|it| it.database != shardline_model::swap::INTERNAL_DATABASE)
-            .collect())
+        all.lifted.retain(|it| it.database != shardline_model::swap::INTERNAL_DATABASE);
+        Ok(all)
     }
 
     async fn load_all(
         &self,
         homes: &BTreeMap<ShardId, RestoreTarget>,
         login: &Account,
-    ) -> Result<Vec<Vec<PendingDdl>>, OperationError> {
+    ) -> Result<Vec<Leftovers>, OperationError> {
         let loads = self.routes.iter().map(|(shard, route)| {
             let home = homes.get(shard).cloned();
             let (place, shard, route) = (self.place.clone(), *shard, route.clone());

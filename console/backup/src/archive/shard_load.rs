@@ -1,14 +1,16 @@
 //! Loads one shard's dump into a new server, and replays its binlog there. Blocks the thread.
 
 use super::{
+    binlog_script::{AmbiguousStatements, BinlogScript},
     directory::ArchiveDir,
+    dump_script::DumpScript,
     large_statements::split,
     lifted_constraints::{Lifted, PendingDdl, discard_load, lift, locate, review_indexes},
     log_file::{files_after, start},
+    omitted_objects::{OmittedObjects, PARSE_ERROR},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
     replay_script,
-    script::Script,
     tools::{Tool, Toolset},
 };
 use crate::{logical::session::Session, server_dump::block_on};
@@ -20,6 +22,7 @@ use shardline_mysql::{
     connection::{Connection, Error},
 };
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::{self, BufRead, BufReader},
     path::{Path, PathBuf},
@@ -31,7 +34,8 @@ use std::{
 const LIFTED_MAX: usize = 1_000;
 /// Timeout of one statement, which may rebuild a large table.
 const STATEMENT_MAX: Duration = Duration::from_secs(7 * 86_400);
-const ER_BAD_FIELD_ERROR: u16 = 1054;
+/// How much of a failed DDL statement an error shows, in characters.
+const SHOWN_MAX: usize = 120;
 /// The binary log does not record that a session had lifted these checks.
 const UNLOGGED_SETTINGS: &str =
     "SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */";
@@ -39,6 +43,15 @@ const UNLOGGED_SETTINGS: &str =
 /// this statement takes its GTID, so that the server shows the position that it has reached.
 const CONSUME_LAST_GTID: &str = "EXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0, \
      'CREATE DATABASE IF NOT EXISTS _shardline', 'DO 0')";
+
+/// What a recovery leaves to the operator.
+#[derive(Debug, Default)]
+pub struct Leftovers {
+    /// The constraints and indexes to create again.
+    pub lifted: BTreeSet<PendingDdl>,
+    /// A warning for each view or stored program that is missing.
+    pub omitted: BTreeSet<String>,
+}
 
 pub(super) struct ShardLoad {
     pub(super) place: ArchiveDir,
@@ -51,25 +64,26 @@ pub(super) struct ShardLoad {
 }
 
 impl ShardLoad {
-    /// Returns the constraints and indexes to create again.
-    pub(super) fn run(&self, route: &ReplayPlan) -> Result<Vec<PendingDdl>, OperationError> {
+    pub(super) fn run(&self, route: &ReplayPlan) -> Result<Leftovers, OperationError> {
         let BaseDump { began_ms, form, bytes, .. } = route.base;
         tracing::info!(shard = %self.shard, bytes, "loading shard dump");
         let environment = self.place.environment(self.shard, began_ms);
+        let omitted = &mut OmittedObjects::default();
         if environment.exists() {
-            self.load(&environment, &[])?;
+            self.load(&environment, &[], omitted)?;
         }
         let mut lifted = Vec::new();
         // A physical dump has already been unpacked.
         while form == DumpFormat::Statements
-            && let Err(error) = self.load(&self.place.dump(self.shard, began_ms, form), &lifted)
+            && let Err(error) =
+                self.load(&self.place.dump(self.shard, began_ms, form), &lifted, omitted)
         {
             self.lift_more(&mut lifted, error)?;
             discard_load(&self.address, &self.account)?;
         }
 
         for mut range in route.stretches.iter().cloned() {
-            while let Err(error) = self.replay(&range) {
+            while let Err(error) = self.replay(&range, omitted) {
                 self.lift_more(&mut lifted, error)?;
                 self.skip_applied(&mut range)?;
             }
@@ -82,7 +96,10 @@ impl ShardLoad {
                 tracing::error!(%error, "cannot check the indexes on virtual columns; create them again")
             }
         }
-        Ok(pending)
+        Ok(Leftovers {
+            lifted: pending.into_iter().collect(),
+            omitted: omitted.warnings().collect(),
+        })
     }
 
     fn lift_more(
@@ -115,12 +132,17 @@ impl ShardLoad {
     }
 
     /// Runs a compressed script to its end, and returns its first error. `lifted` is from earlier attempts.
-    fn load(&self, path: &Path, lifted: &[Lifted]) -> Result<(), OperationError> {
+    fn load(
+        &self,
+        path: &Path,
+        lifted: &[Lifted],
+        omitted: &mut OmittedObjects,
+    ) -> Result<(), OperationError> {
         let unreadable = |error: io::Error| {
             OperationError::failed("files", format!("cannot read {}: {error}", path.display()))
         };
         let dump = zstd::Decoder::new(File::open(path).map_err(unreadable)?).map_err(unreadable)?;
-        let mut script = Script::new(BufReader::new(dump), self.kit.dialect);
+        let mut script = DumpScript::new(BufReader::new(dump), self.kit.dialect);
         block_on(async {
             let mut server = self.connect("SET SESSION sql_log_bin = 0").await?;
             let (mut pending, mut first_error) = (lifted.iter(), None);
@@ -135,36 +157,40 @@ impl ShardLoad {
                     0
                 });
                 for sql in lifts.map(|it| it.lift.as_bytes()).chain([&statement[..]]) {
-                    match server.run(sql).await {
-                        Ok(_) => {}
-                        Err(Error::Refused(error))
-                            if is_of_invalid_trigger(error.code, &error.message_text()) =>
-                        {
-                            tracing::warn!(%error, "skipped a trigger that was invalid; drop or replace it");
-                        }
-                        Err(error @ Error::Refused(_)) => first_error = first_error.or(Some(error)),
-                        Err(error) => return Err(self.failed(&first_error.unwrap_or(error))),
+                    let Err(error) = run(&mut server, sql, omitted, script.is_exact).await else {
+                        continue;
+                    };
+                    // After a syntax error, what follows may be the inside of a string.
+                    let goes_on = matches!(&error, Error::Refused(it) if it.code != PARSE_ERROR);
+                    let first = first_error.take().unwrap_or_else(|| self.failed(&error, sql));
+                    if !goes_on {
+                        return Err(first);
                     }
+                    first_error = Some(first);
                 }
             }
             server.quit();
-            first_error.map_or(Ok(()), |error| Err(self.failed(&error)))
+            first_error.map_or(Ok(()), Err)
         })
     }
 
     /// Runs the statements that a binlog tool prints, until one fails.
-    fn apply(&self, text: impl BufRead) -> Result<(), OperationError> {
-        let mut script = Script::new(text, self.kit.dialect);
+    fn apply(
+        &self,
+        mut script: BinlogScript<impl BufRead>,
+        omitted: &mut OmittedObjects,
+    ) -> Result<(), OperationError> {
         let unreadable = |error: io::Error| self.kit.tool(Tool::Binlog).failed(&error.to_string());
         block_on(async {
             let mut server = self.connect(UNLOGGED_SETTINGS).await?;
             while let Some(statement) = script.next_statement().map_err(unreadable)? {
                 for sql in replay_script::adapt(statement) {
-                    server.run(&sql).await.map_err(|error| self.failed(&error))?;
+                    let ran = run(&mut server, &sql, omitted, true).await;
+                    ran.map_err(|error| self.failed(&error, &sql))?;
                 }
             }
             if self.kit.dialect == Dialect::Mariadb {
-                server.one(CONSUME_LAST_GTID).await.map_err(|error| self.failed(&error))?;
+                server.one(CONSUME_LAST_GTID).await.map_err(|error| self.failed(&error, b""))?;
             }
             server.quit();
             Ok(())
@@ -178,19 +204,30 @@ impl ShardLoad {
             server.one("SET NAMES utf8mb4").await?;
             server.one(settings).await.map(|_| server)
         };
-        opened.await.map_err(|error| self.failed(&error))
+        opened.await.map_err(|error| self.failed(&error, b""))
     }
 
-    fn failed(&self, error: &Error) -> OperationError {
-        OperationError::failed("program", format!("cannot load shard {}: {error}", self.shard))
+    /// Shows the start of `sql` if it is DDL. Other statements have row values.
+    fn failed(&self, error: &Error, sql: &[u8]) -> OperationError {
+        let head = String::from_utf8_lossy(&sql[..sql.len().min(4 * SHOWN_MAX)]);
+        let head = String::from_iter(head.chars().take(SHOWN_MAX)).replace(char::is_control, " ");
+        let verbs = ["CREATE ", "ALTER ", "DROP ", "RENAME ", "TRUNCATE "];
+        let is_ddl = verbs.iter().any(|verb| head.to_ascii_uppercase().starts_with(verb));
+        let place = if is_ddl { format!(" at `{head}`") } else { String::new() };
+        OperationError::failed("program", format!("cannot load shard {}{place}: {error}", self.shard))
             .hint(
                 "if the original's servers had plugins, keys or other settings, run `up --archive` \
-             with a --config file that has them in local.options",
+             with a --config file that has them in local.options; otherwise choose an earlier time, \
+             or one after the next dump",
             )
     }
 
     /// Replays one binlog range.
-    fn replay(&self, stretch: &BinlogRange) -> Result<(), OperationError> {
+    fn replay(
+        &self,
+        stretch: &BinlogRange,
+        omitted: &mut OmittedObjects,
+    ) -> Result<(), OperationError> {
         let Self { shard, kit, log, .. } = self;
         let mut files = files_after(self.place.logs(*shard, stretch.run), &stretch.from)?;
         // A later file may be damaged, or still growing.
@@ -229,12 +266,14 @@ impl ShardLoad {
                 reader.arg(format!("--stop-position={to}"));
             }
         }
+        let ambiguous = AmbiguousStatements::read(&files)?;
         reader.args(files).stdin(Stdio::null());
         let said = log.with_extension("read");
         reader.stdout(Stdio::piped()).stderr(self.place.create(&said)?);
         let mut reader = tool.start(&mut reader)?;
         let text = reader.stdout.take().map(|text| BufReader::with_capacity(1 << 20, text));
-        let applied = text.map_or(Ok(()), |text| self.apply(text));
+        let applied =
+            text.map_or(Ok(()), |text| self.apply(BinlogScript::new(text, ambiguous), omitted));
         let read = reader.wait().map_err(|error| tool.failed(&error.to_string()))?;
         copies.iter().for_each(|file| drop(std::fs::remove_file(file)));
         applied?;
@@ -244,16 +283,32 @@ impl ShardLoad {
     }
 }
 
+/// Runs a statement, or omits its object. Unless the statement `is_exact`, a syntax error may be the reader's.
+async fn run(
+    server: &mut Connection,
+    sql: &[u8],
+    omitted: &mut OmittedObjects,
+    is_exact: bool,
+) -> Result<(), Error> {
+    match server.run(sql).await {
+        Ok(_) => omitted.observe(sql),
+        Err(Error::Refused(error)) if is_exact || error.code != PARSE_ERROR => {
+            let steps = omitted.omit(sql, error.code, &error.message_text());
+            let Some(steps) = steps else { return Err(Error::Refused(error)) };
+            for step in steps {
+                if server.run(&step).await.is_err() {
+                    return Err(Error::Refused(error));
+                }
+            }
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
 /// The MariaDB replication domains of `to` that have transactions after `from`.
 pub(super) fn without_idle_domains(to: &ExecutedGtids, from: &ExecutedGtids) -> ExecutedGtids {
     let ExecutedGtids::Mariadb(position) = to else { return to.clone() };
     let active = position.iter().filter(|it| !from.has(&ExecutedGtids::of(Gtid::Mariadb(*it))));
     ExecutedGtids::Mariadb(active.collect())
-}
-
-/// Whether a trigger names a dropped column. Dumps from `mariadb-dump` may have one, and a server
-/// does not create it.
-fn is_of_invalid_trigger(code: u16, message: &str) -> bool {
-    code == ER_BAD_FIELD_ERROR
-        && [" in 'NEW'", " in 'OLD'"].iter().any(|end| message.ends_with(end))
 }

@@ -47,7 +47,7 @@ pub(super) async fn read(
                 && (kind != "TRIGGER" || stray[database].iter().all(|it| it != name))
                 && (kind != "EVENT" || catalog.event(database, name).is_none())
         };
-        let more = objects::read_verbatim(server, &databases, is_new).await?;
+        let more = objects::read_verbatim(server, &objects::KINDS, &databases, is_new).await?;
         all.extend(more);
     }
     all.iter_mut().for_each(|entry| declare(entry, catalog));

@@ -26,6 +26,8 @@ use stand_ins::StandIns;
 
 /// The kinds of objects, in the order of their creation.
 pub const KINDS: [&str; 5] = ["FUNCTION", "PROCEDURE", "VIEW", "TRIGGER", "EVENT"];
+/// MariaDB's packages. They can only be created on a server, so only server dumps have them.
+pub const PACKAGE_KINDS: [&str; 2] = ["PACKAGE", "PACKAGE BODY"];
 /// Must precede the other settings after an object's: in a collation of utf16, no time zone is found.
 pub(crate) const RESET_NAMES: &str = "SET NAMES utf8mb4";
 /// Added to the default SQL mode, in turn, for a program whose mode is unknown.
@@ -35,7 +37,7 @@ const SYNTAX_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",
 /// Triggers are in firing order.
 pub fn list_sql(kind: &str, database: &str) -> String {
     let (noun, rest) = match kind {
-        "FUNCTION" | "PROCEDURE" | "PACKAGE" => {
+        "FUNCTION" | "PROCEDURE" | "PACKAGE" | "PACKAGE BODY" => {
             ("routine", format!("AND routine_type = '{kind}' ORDER BY"))
         }
         "TRIGGER" => ("trigger", "ORDER BY action_order,".to_owned()),
@@ -59,7 +61,7 @@ pub async fn read(
     server: &mut Session,
     databases: &[String],
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
-    let mut all = read_verbatim(server, databases, |kind, _, _| kind != "EVENT").await?;
+    let mut all = read_verbatim(server, &KINDS, databases, |kind, _, _| kind != "EVENT").await?;
     // A trigger runs as the backend account, whose host may differ between servers.
     all.iter_mut().filter(|it| it.kind == "TRIGGER").for_each(|it| it.set_definer(""));
     Ok(all)
@@ -96,6 +98,7 @@ pub async fn stray_triggers(
 /// See [`read`].
 pub async fn read_verbatim(
     server: &mut Session,
+    kinds: &[&str],
     databases: &[String],
     is_wanted: impl Fn(&str, &str, &str) -> bool,
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
@@ -103,7 +106,7 @@ pub async fn read_verbatim(
     server.run("USE information_schema").await?;
     server.run("SET character_set_results = binary").await?;
     let mut all = Vec::new();
-    for kind in KINDS {
+    for &kind in kinds {
         for database in databases {
             for name in server.texts(&list_sql(kind, database)).await?.concat() {
                 if is_wanted(kind, database, &name) {
@@ -132,8 +135,8 @@ async fn read_one(
         let message = format!("{show} returned no definition; check the account's privileges");
         return Err(OperationError::failed("definition", message));
     }
-    if matches!(kind, "FUNCTION" | "PROCEDURE") {
-        let label = (name.as_str(), character_set.as_str(), sql_mode.as_str());
+    if !matches!(kind, "VIEW" | "TRIGGER") {
+        let label = (kind, name.as_str(), character_set.as_str(), sql_mode.as_str());
         encode_name_and_comment(server, &mut create, label).await?;
     }
     let settings =
@@ -144,15 +147,15 @@ async fn read_one(
     Ok(entry)
 }
 
-/// A server prints a routine's name and comment in UTF-8 with backslash escapes, whatever the
+/// A server prints a routine's name and comment, and an event's name, in UTF-8 with backslash escapes, whatever the
 /// character set and SQL mode of the rest. Rewrites them to match the rest.
 async fn encode_name_and_comment(
     server: &mut Session,
     create: &mut Vec<u8>,
-    (name, character_set, sql_mode): (&str, &str, &str),
+    (kind, name, character_set, sql_mode): (&str, &str, &str, &str),
 ) -> Result<(), OperationError> {
     const COMMENT: &[u8] = b"\n    COMMENT '";
-    let comment = find(create, COMMENT).and_then(|at| {
+    let comment = find(create, COMMENT).filter(|_| kind != "EVENT").and_then(|at| {
         let start = at + COMMENT.len();
         Some(start..start + find(&create[start..], b"'\n")?)
     });

@@ -24,8 +24,10 @@ pub(super) async fn read(
     let collations = list(source, "schema_name, default_collation_name", "schemata", "1").await?;
     let collations: BTreeMap<_, _> = collations.into_iter().map(Into::into).collect();
     let databases: Vec<String> = collations.keys().cloned().collect();
+    let kinds = [&objects::PACKAGE_KINDS[..], &objects::KINDS].concat();
     let all =
-        objects::read_verbatim(&mut source.session().await?, &databases, |_, _, _| true).await?;
+        objects::read_verbatim(&mut source.session().await?, &kinds, &databases, |_, _, _| true)
+            .await?;
     let triggers =
         list(source, "trigger_schema, trigger_name, event_object_table", "triggers", "1").await?;
     let table_of = |trigger: &DefinitionEntry| {

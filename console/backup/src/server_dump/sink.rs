@@ -19,19 +19,25 @@ impl Sink for Connection {
     }
 }
 
-/// A script for the command-line client with `--binary-mode --comments`. Writing blocks the thread.
-pub(super) struct Script<W>(pub(super) W);
+/// A script for the command-line client with `--binary-mode --comments`. A comment before each
+/// statement has its length, so that a recovery need not lex it. Writing blocks the thread.
+pub(crate) struct Script<W>(pub(crate) W);
+
+/// The length of the next statement, if this line of a [`Script`] states it.
+pub(crate) fn stated_length(line: &[u8]) -> Option<usize> {
+    str::from_utf8(line.strip_prefix(b"# ")?.strip_suffix(b" bytes\n")?).ok()?.parse().ok()
+}
 
 impl<W: Write> Script<W> {
-    fn write(&mut self, sql: &[u8]) -> io::Result<()> {
+    pub(crate) fn write(&mut self, sql: &[u8]) -> io::Result<()> {
         // Only the text of a stored object can hold semicolons, or end in a comment.
-        if !sql.starts_with(b"CREATE") || sql.starts_with(b"CREATE TABLE IF NOT EXISTS ") {
-            self.0.write_all(sql)?;
-            return self.0.write_all(b";\n");
-        }
-        self.0.write_all(b"DELIMITER ;;\n")?;
+        let is_plain =
+            !sql.starts_with(b"CREATE") || sql.starts_with(b"CREATE TABLE IF NOT EXISTS ");
+        let (before, after) =
+            if is_plain { ("", ";\n") } else { ("DELIMITER ;;\n", "\n;;\nDELIMITER ;\n") };
+        self.0.write_all(format!("{before}# {} bytes\n", sql.len()).as_bytes())?;
         self.0.write_all(sql)?;
-        self.0.write_all(b"\n;;\nDELIMITER ;\n")
+        self.0.write_all(after.as_bytes())
     }
 }
 

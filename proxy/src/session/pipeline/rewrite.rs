@@ -13,6 +13,7 @@ use shardline_router::{
     plan::{Refusal, Rewrite},
     search::QueryExpansion,
     sequence_values::SequenceCalls,
+    stored_text,
     template::literal_sql,
     variable_hints::VariableHints,
 };
@@ -51,6 +52,12 @@ impl Session {
                 drop(catalog);
                 let text = self.with_literals(&statement)?;
                 self.statement(statement.written_as(&text), None, Instant::now()).await
+            }
+            Rewrite::NormalizeDefinition => {
+                drop(catalog);
+                let text = stored_text::normalize(statement.sql, self.exec.mode);
+                let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
+                self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
             }
             Rewrite::ConvertNames => {
                 drop(catalog);

@@ -1,0 +1,182 @@
+//! Lets a recovery go on without a view or stored program that a server cannot create from its own
+//! text. The binlog is in row format, so no later row depends on it. No I/O.
+
+use shardline_model::sql::quote_qualified;
+use shardline_router::lexer::{Scanner, SqlMode, Tokens};
+use std::collections::BTreeMap;
+
+const KINDS: [&str; 6] = ["FUNCTION", "PROCEDURE", "PACKAGE", "TRIGGER", "EVENT", "VIEW"];
+/// The words that may precede a kind, unless they are part of a definer.
+const MODIFIERS: &str = "OR REPLACE AGGREGATE ALGORITHM UNDEFINED MERGE TEMPTABLE DEFINER CURRENT_USER \
+     SQL SECURITY INVOKER";
+/// A statement has its object's name within this many tokens.
+const HEAD_TOKENS: usize = 26;
+/// `ER_PARSE_ERROR`.
+pub(super) const PARSE_ERROR: u16 = 1064;
+/// `ER_DUPLICATED_VALUE_IN_TYPE`: the server has replaced characters of `ENUM` members.
+const DUPLICATE_MEMBER: u16 = 1291;
+const UNKNOWN_COLUMN: u16 = 1054;
+const NO_SUCH_ROUTINE: u16 = 1305;
+
+/// The object that a statement creates, alters or drops.
+struct Target {
+    is_drop: bool,
+    kind: String,
+    /// The kind and the qualified name, for messages.
+    label: String,
+    /// The name as it is written; for a `DROP`, all names.
+    names: Vec<u8>,
+}
+
+/// Follows the statements of one shard's recovery.
+#[derive(Default)]
+pub(super) struct OmittedObjects {
+    /// Why each object is missing, by its label.
+    reasons: BTreeMap<String, String>,
+    /// The last `USE` statement.
+    database: Vec<u8>,
+    /// On MySQL, the statement that has set the current GTID.
+    set_gtid: Option<Vec<u8>>,
+}
+
+impl OmittedObjects {
+    /// Notes a statement that has succeeded.
+    pub(super) fn observe(&mut self, sql: &[u8]) {
+        let starts_with =
+            |head: &[u8]| sql.get(..head.len()).is_some_and(|it| it.eq_ignore_ascii_case(head));
+        if starts_with(b"USE ") {
+            self.database = sql.to_vec();
+        } else if starts_with(b"SET @@SESSION.GTID_NEXT") {
+            self.set_gtid = Some(sql.to_vec());
+        } else if !self.reasons.is_empty()
+            && let Some(target) = self.target(sql)
+        {
+            self.reasons.remove(&target.label);
+        }
+    }
+
+    /// Returns what to run in place of a statement that has failed, if the recovery can go on. That
+    /// takes the statement's GTID, and drops any earlier version of its object.
+    pub(super) fn omit(&mut self, sql: &[u8], code: u16, message: &str) -> Option<Vec<Vec<u8>>> {
+        let Target { is_drop, kind, label, names } = self.target(sql)?;
+        // Dumps of earlier releases lack packages, and may have a trigger that names a dropped column.
+        let is_unloadable = [PARSE_ERROR, DUPLICATE_MEMBER, NO_SUCH_ROUTINE].contains(&code)
+            || (code == UNKNOWN_COLUMN && kind == "TRIGGER");
+        if !is_unloadable && !self.reasons.contains_key(&label) {
+            return None;
+        }
+        if is_drop {
+            self.reasons.remove(&label);
+        } else {
+            self.reasons.entry(label).or_insert_with(|| message.to_owned());
+        }
+        let drop = [format!("DROP {kind} IF EXISTS ").into_bytes(), names].concat();
+        let steps = [Some(b"ROLLBACK".to_vec()), self.set_gtid.clone(), Some(drop)];
+        Some(steps.into_iter().flatten().collect())
+    }
+
+    /// What to tell the operator.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.reasons.iter().map(|(label, reason)| {
+            format!(
+                "{label} was not recovered; before you admit clients, drop it and create it again. \
+                 The server rejects its stored text: {reason}"
+            )
+        })
+    }
+
+    fn target(&self, sql: &[u8]) -> Option<Target> {
+        let tokens = head(sql);
+        let is_drop = tokens.is_keyword(0, "DROP");
+        if !is_drop && !tokens.is_keyword(0, "CREATE") && !tokens.is_keyword(0, "ALTER") {
+            return None;
+        }
+        let is_modifier = |at: &usize| {
+            !tokens.text(*at).iter().all(u8::is_ascii_alphabetic)
+                || MODIFIERS.split(' ').any(|word| tokens.is_keyword(*at, word))
+        };
+        let mut at = (1..tokens.len()).find(|at| !is_modifier(at))?;
+        let mut kind = (*KINDS.iter().find(|kind| tokens.is_keyword(at, kind))?).to_owned();
+        if kind == "PACKAGE" && tokens.is_keyword(at + 1, "BODY") {
+            (kind, at) = (kind + " BODY", at + 1);
+        }
+        let is_condition =
+            |at: &usize| ["IF", "NOT", "EXISTS"].iter().any(|word| tokens.is_keyword(*at, word));
+        let first = (at + 1..tokens.len()).find(|at| !is_condition(at))?;
+        let last = if tokens.text(first + 1) == b"." { first + 2 } else { first };
+
+        let name = |tokens: &Tokens<'_>, at: usize| {
+            let lossy = || String::from_utf8_lossy(tokens.text(at)).into_owned();
+            tokens.identifier(at).map_or_else(lossy, Into::into)
+        };
+        let database =
+            if last > first { name(&tokens, first) } else { name(&head(&self.database), 1) };
+        let label = format!("{kind} {}", quote_qualified(&database, &name(&tokens, last)));
+        let end = if is_drop { sql.len() } else { tokens.get(last)?.span.end as usize };
+        Some(Target {
+            is_drop,
+            kind,
+            label,
+            names: sql[tokens[first].span.start as usize..end].to_vec(),
+        })
+    }
+}
+
+/// The first tokens of a statement whose rest may be malformed.
+fn head(sql: &[u8]) -> Tokens<'_> {
+    let mode = SqlMode { ansi_quotes: true, ..SqlMode::default() };
+    let mut scanner = Scanner::new(sql, mode).ok();
+    let next = || {
+        let scanner = scanner.as_mut()?;
+        scanner.skip_trivia(&mut |_| {}).ok()?;
+        scanner.token().ok()?
+    };
+    let tokens = std::iter::from_fn(next).take(HEAD_TOKENS).collect();
+    Tokens { sql, mode, tokens, comments: Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn last_step(objects: &mut OmittedObjects, sql: &str, code: u16) -> Option<String> {
+        String::from_utf8(objects.omit(sql.as_bytes(), code, "why")?.pop()?).ok()
+    }
+
+    #[test]
+    fn an_object_is_reported_until_it_is_dropped_or_created() {
+        let mut objects = OmittedObjects::default();
+        objects.observe(b"use `d`");
+        for (sql, drop) in [
+            (
+                "CREATE OR REPLACE DEFINER=`a`@`%` FUNCTION `f`() RETURN 'a",
+                "FUNCTION IF EXISTS `f`",
+            ),
+            (
+                "/*!50003 CREATE*/ /*!50003 TRIGGER IF NOT EXISTS e.g BEFORE",
+                "TRIGGER IF EXISTS e.g",
+            ),
+            ("CREATE DEFINER=\"a\"@\"%\" PACKAGE BODY \"k\" AS", "PACKAGE BODY IF EXISTS \"k\""),
+        ] {
+            assert_eq!(last_step(&mut objects, sql, PARSE_ERROR), Some(format!("DROP {drop}")));
+        }
+        assert_eq!(objects.warnings().count(), 3);
+        assert!(last_step(&mut objects, "DROP TRIGGER e.g", 1360).is_some());
+        objects.observe(b"CREATE FUNCTION d.f() RETURNS INT RETURN 1");
+        let left = Vec::from_iter(objects.warnings());
+        assert!(left.len() == 1 && left[0].starts_with("PACKAGE BODY `d`.`k` was not"), "{left:?}");
+    }
+
+    #[test]
+    fn other_failures_end_the_recovery() {
+        let mut objects = OmittedObjects::default();
+        for (sql, code) in [
+            ("CREATE TABLE event (view INT", PARSE_ERROR),
+            ("ALTER TABLE t ADD view INT", PARSE_ERROR),
+            ("CREATE INDEX event ON t (", PARSE_ERROR),
+            ("CREATE TRIGGER g BEFORE INSERT ON lost FOR EACH ROW DO 1", 1146),
+        ] {
+            assert_eq!(last_step(&mut objects, sql, code), None, "{sql}");
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Replicas and recoveries get every view and stored program, although a server cannot parse its own
+//! record of some texts.
+
+use super::restarted_history::wait_until_archived;
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql, timing::HANG, up, wait};
+use std::{fs, path::PathBuf};
+
+/// MariaDB stores `RETURN5`, and MySQL the text up to the NUL.
+const MISREAD: &str =
+    "RETURNS INT DETERMINISTIC BEGIN RETURN/*!99999 x*/5 + 0 * LENGTH('a\0b'); END";
+/// MySQL logs both members as `?`.
+const FOUR_BYTES: &str = "RETURNS ENUM('😀', '😁') CHARSET utf8mb4 DETERMINISTIC RETURN 1";
+
+/// A function that a server cannot create from its own binlog.
+fn unloadable(name: &str) -> String {
+    format!("CREATE FUNCTION {name}() {}", if is_mysql() { FOUR_BYTES } else { MISREAD })
+}
+
+async fn create_objects(client: &mut Conn, database: &str) -> Result<()> {
+    let objects = [
+        &format!("CREATE DATABASE {database}"),
+        &format!("USE {database}"),
+        "CREATE TABLE t (id INT PRIMARY KEY, n INT)",
+        &format!("CREATE FUNCTION f() {MISREAD}"),
+        "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW BEGIN SET/*!99999 x*/NEW.n = 5--/*!50001 1*/; END",
+        "CREATE PROCEDURE p() BEGIN INSERT INTO t/*!99999 x*/VALUES (1 /*!50001 + 1*/, 0) /*!*/; END",
+        "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DO/*!99999 x*/1 /*!50001 + 1*/",
+        "CREATE VIEW v AS SELECT/*!99999 x*/id, f() f, n, HEX('\0') h FROM/*!50001 t*/",
+    ];
+    sql::run(client, &objects).await?;
+    client
+        .exec_drop(
+            format!("CREATE VIEW {database}.w AS SELECT/*!99999 x*/id FROM {database}.v"),
+            (),
+        )
+        .await?;
+    Ok(())
+}
+
+async fn start_archive(cluster: &UpCluster, folder: &Folder) -> Result<PathBuf> {
+    let archive = folder.path().join("archive");
+    let (path, dir) = (archive.display().to_string(), cluster.dir().display().to_string());
+    let set = ["backup", "archive", "set", "--to", &path, "--dir", &dir];
+    ensure!(up::run_shardline(set).await?.status.success());
+    wait_until_archived(&archive).await?;
+    Ok(archive)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn executable_comments_and_nul_bytes_survive_a_recovery() -> Result<()> {
+    let (cluster, folder) = (UpCluster::start(&["--shards", "1"], None).await?, Folder::new()?);
+    let (mut client, mut shard) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    create_objects(&mut client, "dumped").await?;
+    let four_bytes = format!("CREATE FUNCTION z() {FOUR_BYTES}");
+    ensure!(sql::error_of(&mut client, &four_bytes).await? == 1235);
+    let package = "CREATE PACKAGE dumped.k AS FUNCTION f RETURN INT; END";
+    let body = "CREATE PACKAGE BODY dumped.k AS FUNCTION f RETURN INT AS BEGIN RETURN 7; END; END";
+    if is_mysql() {
+        sql::run(&mut shard, &[format!("CREATE FUNCTION dumped.cut() {MISREAD}")]).await?;
+    } else {
+        sql::run(&mut shard, &["SET sql_mode = ORACLE", package, body, "SET sql_mode = ''"])
+            .await?;
+    }
+    sql::run(&mut shard, &["SET NAMES sjis"]).await?;
+    let event = b"CREATE EVENT dumped.`\x82\xa0` ON SCHEDULE EVERY 1 YEAR DISABLE DO DO 1";
+    shard.query_drop(&event[..]).await?;
+    sql::run(&mut shard, &["SET NAMES utf8mb4"]).await?;
+    let archive = start_archive(&cluster, &folder).await?;
+    create_objects(&mut client, "logged").await?;
+
+    // On a server, nothing normalizes a text.
+    let delimiter = "CREATE PROCEDURE logged.q() SELECT HEX('/*!*/;\n# at 4\n/*!*/;\n')";
+    let direct = [
+        &unloadable("logged.lost"),
+        &unloadable("logged.dropped"),
+        "ALTER FUNCTION logged.dropped COMMENT 'x'",
+        "DROP FUNCTION logged.dropped",
+        delimiter,
+    ];
+    sql::run(&mut shard, &direct).await?;
+    sql::run(&mut shard, &["SET NAMES sjis", "BEGIN", "INSERT INTO logged.t VALUES (9, 0)"])
+        .await?;
+    shard.query_drop(&b"SAVEPOINT `\x82\xa0`"[..]).await?;
+    sql::run(&mut shard, &["DELETE FROM logged.t", "COMMIT"]).await?;
+    sql::run(&mut client, &["CALL logged.p()"]).await?;
+    wait_until_archived(&archive).await?;
+
+    let mut recovered =
+        UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+    let mut restored = recovered.connect().await?;
+    sql::run(&mut restored, &["CALL dumped.p()"]).await?;
+    for database in ["dumped", "logged"] {
+        let query = format!("SELECT * FROM {database}.v JOIN {database}.w USING (id)");
+        let rows = sql::rows(&mut restored, &query).await?;
+        ensure!(rows == [["2", "5", "6", "00"]], "{database}: {rows:?}");
+    }
+    let call = "CALL logged.q()";
+    ensure!(sql::value(&mut restored, call).await? == sql::value(&mut client, call).await?);
+    let mut shard = recovered.connect_shard("s1").await?;
+    sql::run(&mut shard, &["SET sql_log_bin = 0", "DROP EVENT dumped.`あ`"]).await?;
+    if !is_mysql() {
+        sql::run(&mut shard, &["USE dumped", "SET sql_mode = ORACLE"]).await?;
+        ensure!(sql::value(&mut shard, "SELECT k.f()").await? == "7");
+    }
+    let said = recovered.process().log_text();
+    let is_named = |name| said.contains(&format!("FUNCTION `logged`.`{name}` was not recovered"));
+    ensure!(is_named("lost") && !is_named("dropped"), "{said}");
+    ensure!(said.contains("`dumped`.`cut` was not recovered") == is_mysql(), "{said}");
+    Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_routine_that_stops_replicas_does_not_stop_writes() -> Result<()> {
+        let cluster =
+            UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        create_objects(&mut client, "d").await?;
+        let replicas_have = async |count: &str| {
+            for name in ["s1-r1", "s1-r2"] {
+                let mut replica = cluster.connect_shard(name).await?;
+                ensure!(sql::value(&mut replica, "SELECT COUNT(*) FROM d.w").await? == count);
+            }
+            Ok(())
+        };
+        sql::run(&mut client, &["CALL p()"]).await?;
+        wait::until("the replicas have the row", HANG, async || replicas_have("1").await).await?;
+        let saved = || fs::read_dir(cluster.dir().join("saved")).map_or(0, Iterator::count);
+        ensure!(saved() == 0, "a replica was rebuilt");
+
+        sql::run(&mut cluster.connect_shard("s1").await?, &[unloadable("d.direct")]).await?;
+        if !is_mysql() {
+            wait::until("a rebuild is refused", HANG, async || {
+                let dir = cluster.dir().display().to_string();
+                let journal = up::run_shardline(["shard", "journal", "--dir", &dir]).await?.stdout;
+                ensure!(String::from_utf8_lossy(&journal).contains("cannot rebuild it"));
+                Ok(())
+            })
+            .await?;
+            ensure!(saved() == 0, "a replica was erased");
+        }
+        sql::run(&mut client, &["INSERT INTO t VALUES (3, 0)", "DROP FUNCTION direct"]).await?;
+        wait::until("the replicas are rebuilt", HANG, async || replicas_have("2").await).await
+    }
+}
