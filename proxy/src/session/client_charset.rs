@@ -10,7 +10,7 @@ use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::session_defaults::PLAIN_SQL_MODE;
 use shardline_router::lexer::multibyte::{AsciiUnsafeCharset, TranscodeError};
 use shardline_router::{
-    lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
+    lexer::{Lexer, SqlMode, raw_string::RawString},
     naming,
     router::check_charset,
 };
@@ -151,18 +151,7 @@ impl Session {
 /// Rewrites strings with a charset introducer as hex literals, so transcoding keeps their bytes.
 fn with_bytes_in_digits(sql: &[u8], mode: SqlMode) -> Result<Vec<u8>, SqlError> {
     let tokens = Lexer::tokenize(sql, mode).map_err(|error| SqlError::refused(&error.into()))?;
-    let edit = |index: usize| {
-        let text = Some(tokens.text(index)).filter(|text| !text.is_ascii())?;
-        let is_introduced = index > 0 && tokens.kind(index - 1) == Some(TokenKind::Introducer);
-        let (charset, string) = match tokens.kind(index)? {
-            TokenKind::String if is_introduced => ("", text),
-            TokenKind::NationalString => ("_utf8mb3", &text[1..]),
-            _ => return None,
-        };
-        let digits = HEXUPPER.encode(&unquote(string, mode));
-        Some((tokens[index].span.range(), format!("{charset} x'{digits}'").into_bytes()))
-    };
-    Ok(naming::replace_keeping_names(sql, mode, (0..tokens.len()).filter_map(edit).collect()))
+    Ok(naming::replace_keeping_names(sql, mode, RawString::edits(&tokens)))
 }
 
 /// Transcodes string parameters to UTF-8. `None` marks a parameter that is unchanged.

@@ -4,6 +4,7 @@
 pub mod definition;
 pub mod generated;
 mod json;
+pub mod object;
 mod query;
 mod value;
 pub mod virtual_index;

@@ -33,7 +33,7 @@ impl Definers {
                         Some(definer) => definer,
                         None => match source.object(kind, &name).await {
                             Ok(object) => {
-                                object.runs_as().and_then(|_| definer_of(&object, source))
+                                definer_of(&object, source).filter(|_| object.runs_as_definer())
                             }
                             Err(error) if error.is_rejection() => continue,
                             Err(error) => return Err(error),
@@ -75,7 +75,7 @@ impl Definers {
 
 /// The account of an object's `DEFINER` clause. A cluster shows a backend account for none.
 pub(crate) fn definer_of(object: &Object, server: &Server) -> Option<SourceName> {
-    let tokens = &dialect::tokens(object.definer()?.0.as_bytes(), "")?;
+    let tokens = &dialect::tokens(object.definition.definer_clause()?.as_bytes(), "ANSI_QUOTES")?;
     let name = SourceName::take(&mut Cursor { tokens, index: 2 })?;
     let is_backend = is_backend_account(&name.user) && !name.as_account().is_substitute();
     Some(name).filter(|_| !(is_backend && server.is_shardline()))
@@ -87,7 +87,7 @@ pub(crate) fn for_cluster(object: &mut Object, source: &Server, catalog: &Catalo
     let key = substitute_key(import, name.as_account());
     // The cluster would ignore the name of a backend account, and SQL SECURITY with it.
     if catalog.users.contains_key(&key) || is_backend_account(&name.user) {
-        object.set_definer(&format!("DEFINER={}", AccountName::of(&key).in_sql()));
+        object.definition.set_definer(&format!("DEFINER={}", AccountName::of(&key).in_sql()));
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn restore_recorded(object: &mut Object, job: &Job) {
     let is_recorded = matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event);
     let recorded = job.switch.definers.iter().find(|(name, _)| *name == object.name);
     if let Some((_, clause)) = recorded.filter(|_| is_recorded) {
-        object.set_definer(clause);
+        object.definition.set_definer(clause);
     }
 }
 
@@ -105,11 +105,11 @@ pub(crate) async fn for_source(object: &mut Object, source: &mut Server) -> Resu
     let Some(mut name) = definer_of(object, source) else { return Ok(true) };
     if let Some(original) = name.as_account().substituted() {
         name = SourceName::new(original.user, original.host);
-        object.set_definer(&format!("DEFINER={}", name.in_sql()));
+        object.definition.set_definer(&format!("DEFINER={}", name.in_sql()));
     }
     match source.run(format!("SHOW GRANTS FOR {}", name.in_sql())).await {
         Err(error) if error.code() == Some(NO_SUCH_GRANT) => {
-            object.set_definer("");
+            object.definition.set_definer("");
             Ok(false)
         }
         Err(error) if !error.is_rejection() => Err(error),

@@ -1,10 +1,10 @@
-//! Edits a definition from one server so that another accepts it: collations, SQL modes, the
-//! definer and an event's status. No I/O.
+//! Edits a definition from one server so that another accepts it: its collations and SQL modes. No I/O.
 
 use shardline_binlog::Family;
+use shardline_codec::object::DefinitionEntry;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
 use shardline_syntax::ddl::splice;
-use std::{collections::BTreeSet, ops::Range};
+use std::collections::BTreeSet;
 
 /// Collations, each followed by those that replace it where it is unknown, closest first.
 const COLLATIONS: [&str; 9] = [
@@ -55,6 +55,17 @@ impl Dialect {
         String::from_utf8_lossy(&splice(sql.as_bytes(), edits)).into_owned()
     }
 
+    /// Adapts an object's statement and settings. It does without a collation that has no replacement.
+    pub(crate) fn adapt_object(&self, object: &mut DefinitionEntry) {
+        let mut settings = object.settings.take().unwrap_or_default();
+        settings.sql_mode = self.sql_mode(&settings.sql_mode);
+        for name in [&mut settings.collation, &mut settings.database_collation] {
+            *name = self.collation(name).unwrap_or_default().to_owned();
+        }
+        object.edit(|text| self.adapt(text, &settings.sql_mode));
+        object.settings = Some(settings);
+    }
+
     /// Removes the modes that only the other family has.
     pub(crate) fn sql_mode(&self, modes: &str) -> String {
         let foreign = if self.family == Family::Mysql { MARIADB_MODES } else { MYSQL_MODES };
@@ -63,60 +74,17 @@ impl Dialect {
     }
 }
 
-/// Finds the `DEFINER = user@host` clause, and returns it with the user's name.
-pub(crate) fn definer(sql: &str, sql_mode: &str) -> Option<(Range<usize>, String)> {
-    let tokens = tokens(sql.as_bytes(), sql_mode)?;
-    let is_start = |at: &usize| {
-        tokens.is_keyword(*at, "DEFINER") && tokens.kind(at + 1) == Some(TokenKind::Equal)
-    };
-    // Only `CREATE OR REPLACE ALGORITHM = name` can precede it.
-    let start = (1..7).find(is_start)?;
-    let has_host = tokens.kind(start + 3) == Some(TokenKind::UserVariable);
-    let end = tokens.tokens.get(start + 2 + usize::from(has_host))?.span.end as usize;
-    Some((tokens.tokens[start].span.start as usize..end, tokens.identifier(start + 2)?.into()))
-}
-
-/// Puts a quoted database before the name in a `CREATE FUNCTION` or `CREATE PROCEDURE`.
-pub(crate) fn qualified(sql: &str, sql_mode: &str, database: &str) -> String {
-    let mut edited = sql.to_owned();
-    if let Some(tokens) = tokens(sql.as_bytes(), sql_mode) {
-        let is_kind =
-            |at: &usize| ["FUNCTION", "PROCEDURE"].iter().any(|it| tokens.is_keyword(*at, it));
-        if let Some(name) = (0..tokens.len()).find(is_kind).and_then(|at| tokens.tokens.get(at + 1))
-        {
-            edited.insert_str(name.span.start as usize, &format!("{database}."));
-        }
-    }
-    edited
-}
-
-/// Makes a `CREATE EVENT` create a disabled event.
-pub(crate) fn disabled(sql: &str, sql_mode: &str) -> String {
-    let mut edited = sql.to_owned();
-    if let Some(tokens) = tokens(sql.as_bytes(), sql_mode) {
-        let mut head = (0..tokens.len()).take_while(|at| !tokens.is_keyword(*at, "DO"));
-        if let Some(at) = head.find(|at| tokens.is_keyword(*at, "ENABLE")) {
-            edited.replace_range(tokens.tokens[at].span.range(), "DISABLE");
-        }
-    }
-    edited
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn only_keywords_and_collations_are_edited() {
+    fn only_collations_are_edited() {
         let collations = ["utf8mb4_uca1400_nopad_ai_ci".to_owned()].into();
         let dialect = Dialect { family: Family::Mariadb, collations };
         assert_eq!(
             dialect.adapt("x COLLATE=utf8mb4_0900_ai_ci COMMENT 'utf8mb4_0900_ai_ci'", ""),
             "x COLLATE=utf8mb4_uca1400_nopad_ai_ci COMMENT 'utf8mb4_0900_ai_ci'"
         );
-        let event = "CREATE DEFINER=`a``b`@`10.%` EVENT `enable` ON SCHEDULE x ENABLE DO enable";
-        let (clause, user) = definer(event, "").unwrap();
-        assert_eq!((&event[clause], &*user), ("DEFINER=`a``b`@`10.%`", "a`b"));
-        assert!(disabled(event, "").ends_with("`enable` ON SCHEDULE x DISABLE DO enable"));
     }
 }

@@ -15,7 +15,6 @@ mod shape;
 mod accounts;
 mod definers;
 mod dialect;
-mod literal_bytes;
 mod objects;
 mod tables;
 mod zones;

@@ -6,21 +6,17 @@
 
 use crate::{
     definers,
-    dialect::{self, Dialect},
+    dialect::Dialect,
     error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
-    literal_bytes::restore_strings,
     server::Server,
 };
 use shardline_binlog::{Family, undo};
-use shardline_codec::Query;
+use shardline_codec::object::{self, DefinitionEntry, Destination};
 use shardline_ddl::information_schema::collation_sql;
 use shardline_meta_client::MetaClient;
-use shardline_model::{
-    import::Side,
-    sql::{quote_identifier, quote_string},
-};
-use shardline_router::{definer::Clauses, lexer::SqlMode, utf8_literal};
+use shardline_model::import::Side;
+use shardline_router::{definer::Clauses, lexer::SqlMode};
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -42,53 +38,24 @@ impl ObjectKind {
     }
 }
 
-/// An object's definition.
+/// An object of one side.
 #[derive(Clone, Debug)]
 pub(crate) struct Object {
     pub(crate) kind: ObjectKind,
     pub(crate) name: Name,
-    /// Empty if the account may not see it.
-    pub(crate) create: String,
-    pub(crate) sql_mode: String,
-    /// An event's time zone.
-    time_zone: Option<String>,
-    /// The `character_set_client` that it was created with.
-    character_set: String,
-    /// The `collation_connection`, which its string literals have.
-    collation: String,
-    /// Set if its database has had another collation since, which its variables do not follow.
-    database_collations: Option<DatabaseCollations>,
-}
-
-#[derive(Clone, Debug)]
-struct DatabaseCollations {
-    at_creation: String,
-    current: String,
+    /// Its statement is empty if the account may not see it.
+    pub(crate) definition: DefinitionEntry,
 }
 
 impl Object {
-    /// Its `DEFINER` clause, and the user that this names.
-    pub(crate) fn definer(&self) -> Option<(&str, String)> {
-        let (clause, user) = dialect::definer(&self.create, &self.sql_mode)?;
-        Some((&self.create[clause], user))
+    pub(crate) fn sql_mode(&self) -> &str {
+        self.definition.settings.as_ref().map_or("", |it| &it.sql_mode)
     }
 
-    /// The user whose privileges it runs with, unless that is its invoker.
-    pub(crate) fn runs_as(&self) -> Option<String> {
-        let clauses = Clauses::of(self.create.as_bytes(), SqlMode::default());
-        let definer = clauses.or_default("");
-        self.definer().map(|(_, user)| user).filter(|_| definer.runs_as().is_some())
-    }
-
-    /// Replaces its `DEFINER` clause.
-    pub(crate) fn set_definer(&mut self, clause: &str) {
-        match dialect::definer(&self.create, &self.sql_mode) {
-            Some((own, _)) => self.create.replace_range(own, clause),
-            None if self.create.starts_with("CREATE ") => {
-                self.create.insert_str("CREATE ".len(), &format!("{clause} "));
-            }
-            None => {}
-        }
+    /// Whether it runs with its definer's privileges.
+    pub(crate) fn runs_as_definer(&self) -> bool {
+        let clauses = Clauses::of(self.definition.create.as_bytes(), SqlMode::default());
+        clauses.or_default("").runs_as().is_some()
     }
 }
 
@@ -100,24 +67,7 @@ impl Server {
         database: &str,
         kind: ObjectKind,
     ) -> Result<Vec<(Name, String)>> {
-        let (schema, word) = (utf8_literal(database), kind.word().to_uppercase());
-        let sql = match kind {
-            ObjectKind::Sequence | ObjectKind::View => format!(
-                "SELECT table_name FROM information_schema.tables \
-                 WHERE table_schema = {schema} AND table_type = '{word}'"
-            ),
-            ObjectKind::Function | ObjectKind::Procedure => format!(
-                "SELECT routine_name FROM information_schema.routines \
-                 WHERE routine_schema = {schema} AND routine_type = '{word}'"
-            ),
-            ObjectKind::Trigger => format!(
-                "SELECT trigger_name, event_object_table FROM information_schema.triggers \
-                 WHERE trigger_schema = {schema} ORDER BY action_order"
-            ),
-            ObjectKind::Event => format!(
-                "SELECT event_name, status FROM information_schema.events WHERE event_schema = {schema}"
-            ),
-        };
+        let sql = object::list_details_sql(&kind.word().to_uppercase(), database);
         let rows = self.texts(&sql).await?.into_iter();
         Ok(rows.map(|[name, detail]| (Name(database.to_owned(), name), detail)).collect())
     }
@@ -126,97 +76,30 @@ impl Server {
     pub(crate) async fn object(&mut self, kind: ObjectKind, name: &Name) -> Result<Object> {
         // A view's definition omits the current database.
         self.use_database(&name.0).await?;
-        let show = format!("SHOW CREATE {} {}", kind.word(), name.quoted());
-        let row: [String; 7] = self.texts(&show).await?.into_iter().next().unwrap_or_default();
-        let mut values = row.into_iter().skip(1);
-        let mut next = |is_shown: bool| is_shown.then(|| values.next().unwrap_or_default());
-        let sql_mode =
-            next(!matches!(kind, ObjectKind::Sequence | ObjectKind::View)).unwrap_or_default();
-        let time_zone = next(kind == ObjectKind::Event);
-        let [mut create, character_set, collation, at_creation] =
-            [(); 4].map(|()| next(true).unwrap_or_default());
-
-        // A character that cannot be converted becomes a question mark.
-        if kind != ObjectKind::Sequence && (!create.is_ascii() || create.contains('?')) {
-            let place =
-                1 + usize::from(kind != ObjectKind::View) + usize::from(time_zone.is_some());
-            let stored = self.unconverted(&show, place).await?;
-            create = restore_strings(&create, &stored, &character_set, &sql_mode).unwrap_or(create);
-        }
-        let mut database_collations = None;
-        if !at_creation.is_empty() && kind != ObjectKind::Event {
-            let current = self.value(&collation_sql(&name.0)).await?;
-            database_collations =
-                (current != at_creation).then_some(DatabaseCollations { at_creation, current });
-        }
-        Ok(Object {
-            kind,
-            name: name.clone(),
-            create,
-            sql_mode,
-            time_zone,
-            character_set,
-            collation,
-            database_collations,
-        })
-    }
-
-    /// Returns a column of a statement's row as the server stores it.
-    async fn unconverted(&mut self, sql: &str, place: usize) -> Result<Vec<u8>> {
         self.run("SET character_set_results = binary").await?;
-        let rows = self.query(sql.as_bytes()).await;
+        let definition = object::read(self, &kind.word().to_uppercase(), &name.0, &name.1).await;
         self.run("SET NAMES utf8mb4").await?;
-        Ok(rows?.first().and_then(|row| row.get(place)?.as_deref()).unwrap_or_default().to_vec())
+        Ok(Object { kind, name: name.clone(), definition: definition? })
     }
 
-    /// Runs an object's `CREATE` while its database has the collation that it had then.
-    async fn create_in_database(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
-        let collations = object
-            .database_collations
-            .as_ref()
-            .and_then(|it| dialect.collation(&it.at_creation).zip(dialect.collation(&it.current)));
-        let Some((at_creation, current)) = collations else {
-            return self.run_create(object, dialect).await;
-        };
-        let database = quote_identifier(&object.name.0);
-        let collate =
-            |name: &str| format!("ALTER DATABASE {database} COLLATE {}", quote_string(name));
-        self.run(collate(at_creation)).await?;
-
-        // A proxy's pooled connection to MariaDB remembers the collation of its current database.
-        let mut object = object.clone();
-        if matches!(object.kind, ObjectKind::Function | ObjectKind::Procedure)
-            && self.family() == Family::Mariadb
-        {
-            object.create = dialect::qualified(&object.create, &object.sql_mode, &database);
-            self.use_database("information_schema").await?;
-        }
-        let created = self.run_create(&object, dialect).await;
-        self.run(collate(current)).await.and(created)
-    }
-
-    /// Runs an object's `CREATE` with its collation. A routine also keeps its character set.
-    async fn run_create(&mut self, object: &Object, dialect: &Dialect) -> Result<()> {
-        let (mut create, set) = (object.create.clone().into_bytes(), &object.character_set);
-        // One statement sets all, because no mode's name is found in a collation of utf16.
-        let mut settings =
-            format!("SET sql_mode = {}", quote_string(&dialect.sql_mode(&object.sql_mode)));
-        if let Some(collation) = dialect.collation(&object.collation) {
-            settings += &format!(", collation_connection = {}", quote_string(collation));
-            if matches!(object.kind, ObjectKind::Function | ObjectKind::Procedure)
-                && !set.starts_with("utf8")
-            {
-                let (text, set) = (utf8_literal(&object.create), quote_string(set));
-                let digits =
-                    self.value(&format!("SELECT HEX(CONVERT({text} USING {set}))")).await?;
-                create = data_encoding::HEXUPPER.decode(digits.as_bytes()).unwrap_or_default();
-                settings += &format!(", character_set_client = {set}");
+    /// Runs an object's `CREATE` under its own settings.
+    async fn run_create(&mut self, object: &DefinitionEntry) -> Result<()> {
+        let creation = object.creation(Destination {
+            collation: &self.value(&collation_sql(&object.database)).await?,
+            may_be_mariadb_proxy: self.family() == Family::Mariadb && self.is_shardline(),
+            settings: &undo::SESSION[1..3].join("; "),
+        });
+        let created = async {
+            for sql in &creation.before {
+                self.run(sql).await?;
             }
+            self.run(&creation.create).await
+        };
+        let created = created.await;
+        for sql in &creation.after {
+            self.run(sql).await?;
         }
-        self.run(settings).await?;
-        let done = self.run(create).await;
-        self.run("SET NAMES utf8mb4").await?;
-        self.run(undo::SESSION[1]).await.and(done)
+        created
     }
 
     pub(crate) async fn drop_object(&mut self, kind: ObjectKind, name: &Name) -> Result<()> {
@@ -229,31 +112,30 @@ impl Server {
         object: &Object,
         dialect: &Dialect,
     ) -> Result<bool> {
-        self.use_database(&object.name.0).await?;
-        let (mut object, sql_mode) = (object.clone(), dialect.sql_mode(&object.sql_mode));
-        object.create = dialect.adapt(&object.create, &sql_mode);
-        if let Some(zone) = &object.time_zone {
-            object.create = dialect::disabled(&object.create, &sql_mode);
-            self.run(format!("SET time_zone = {}", quote_string(zone))).await?;
+        let mut object = object.clone();
+        if self.is_shardline() {
+            object.definition.transcode_for_proxy(self).await?;
+        }
+        dialect.adapt_object(&mut object.definition);
+        if object.kind == ObjectKind::Event {
+            object.definition.disable("DISABLE");
         }
         let has_definer =
             self.side != Side::Source || definers::for_source(&mut object, self).await?;
-        let mut created = self.create_in_database(&object, dialect).await.map(|()| has_definer);
-        if created.as_ref().is_err_and(|error| error.code() == Some(DEFINER_DENIED)) {
-            object.set_definer("");
-            created = self.create_in_database(&object, dialect).await.map(|()| false);
+        match self.run_create(&object.definition).await {
+            Err(error) if error.code() == Some(DEFINER_DENIED) => {
+                object.definition.set_definer("");
+                self.run_create(&object.definition).await.map(|()| false)
+            }
+            created => created.map(|()| has_definer),
         }
-        if object.time_zone.is_some() {
-            self.run("SET time_zone = '+00:00'").await?;
-        }
-        created
     }
 
     /// Enables or disables an event, and keeps its definer if the account may.
     pub(crate) async fn set_event(&mut self, name: &Name, status: &str) -> Result<()> {
         let event = self.object(ObjectKind::Event, name).await?;
         let alter = |definer: &str| format!("ALTER {definer} EVENT {} {status}", name.quoted());
-        let own = alter(event.definer().map_or("", |(clause, _)| clause));
+        let own = alter(event.definition.definer_clause().unwrap_or_default());
         match self.run_unless(own.as_bytes(), &[DEFINER_DENIED]).await? {
             true => Ok(()),
             false => self.run(alter("")).await,

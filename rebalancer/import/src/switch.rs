@@ -259,7 +259,9 @@ impl Link {
             for kind in [ObjectKind::Trigger, ObjectKind::Event] {
                 for (name, _) in self.origin.objects(database, kind).await? {
                     let object = self.origin.object(kind, &name).await?;
-                    definers.extend(object.definer().map(|(clause, _)| (name, clause.to_owned())));
+                    definers.extend(
+                        object.definition.definer_clause().map(|clause| (name, clause.to_owned())),
+                    );
                 }
             }
         }

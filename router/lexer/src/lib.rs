@@ -8,6 +8,7 @@ pub mod lines;
 pub mod literal;
 pub mod mode;
 pub mod multibyte;
+pub mod raw_string;
 mod scanner;
 pub mod statement_digest;
 #[cfg(test)]
@@ -72,5 +73,17 @@ impl Lexer {
             }
         }
         Ok(Tokens { sql, mode, tokens, comments })
+    }
+
+    /// Returns up to `count` tokens from the start of a text whose rest may be malformed.
+    pub fn leading_tokens(sql: &[u8], mode: SqlMode, count: usize) -> Tokens<'_> {
+        let mut scanner = Scanner::new(sql, mode).ok();
+        let next = || {
+            let scanner = scanner.as_mut()?;
+            scanner.skip_trivia(&mut |_| {}).ok()?;
+            scanner.token().ok()?
+        };
+        let tokens = std::iter::from_fn(next).take(count).collect();
+        Tokens { sql, mode, tokens, comments: Vec::new() }
     }
 }

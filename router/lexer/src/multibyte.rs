@@ -2,8 +2,7 @@
 //! backslash bytes. Client input is converted to UTF-8 on arrival and sent to the servers as UTF-8;
 //! results use the client's character set. No I/O.
 
-use crate::{LexError, Lexer, SqlMode, TokenKind, literal::unquote};
-use data_encoding::HEXUPPER;
+use crate::{LexError, Lexer, SqlMode, raw_string::RawString};
 use encoding_rs::{Encoding, GB18030, GBK, SHIFT_JIS};
 use std::borrow::Cow;
 
@@ -114,21 +113,12 @@ impl AsciiUnsafeCharset {
         }
         let text = self.utf8(sql)?.into_owned().into_bytes();
         let tokens = Lexer::tokenize(&text, SqlMode { utf8: true, ..mode })?;
-        let raw = |index: &usize| {
-            tokens.kind(*index) == Some(TokenKind::Introducer)
-                && tokens.kind(index + 1) == Some(TokenKind::String)
-                && !tokens.text(index + 1).is_ascii()
-        };
         let (mut out, mut done) = (String::new(), 0);
         let utf8 = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        for index in (0..tokens.len()).filter(raw) {
-            let span = tokens[index + 1].span.range();
-            out.push_str(&utf8(&text[done..span.start]));
-            let value = utf8(&unquote(&text[span.clone()], mode));
-            out.push_str(" x'");
-            HEXUPPER.encode_append(&self.encoding().encode(&value).0, &mut out);
-            out.push('\'');
-            done = span.end;
+        for string in RawString::find(&tokens).iter().filter(|it| !it.value.is_ascii()) {
+            out.push_str(&utf8(&text[done..string.range.start]));
+            out.push_str(&string.hexadecimal(&self.encoding().encode(&utf8(&string.value)).0));
+            done = string.range.end;
         }
         if done == 0 {
             return Ok(Cow::Owned(text));

@@ -77,7 +77,7 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
 async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> Result<()> {
     let source = Source::start("d").await?;
     let mut old = source.server.connect().await?;
-    let setup: [&[u8]; 15] = [
+    let setup: [&[u8]; 19] = [
         b"CREATE DATABASE d COLLATE latin1_bin",
         b"USE d",
         b"CREATE TABLE t (id INT PRIMARY KEY, same INT, raw VARBINARY(9), letter VARBINARY(9))",
@@ -88,6 +88,10 @@ async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> R
         b"SET NAMES latin1",
         b"CREATE TRIGGER spelled BEFORE INSERT ON t FOR EACH ROW SET NEW.letter = _utf8mb4'\xd0\x96'",
         b"CREATE VIEW v AS SELECT _utf8mb4 0xD096 AS letter",
+        b"CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DO 'caf\xe9'",
+        b"SET NAMES sjis",
+        b"CREATE TRIGGER kanji BEFORE INSERT ON t FOR EACH ROW SET NEW.raw = CONCAT(NEW.raw, '\x95\x5c')",
+        b"CREATE FUNCTION kana() RETURNS VARBINARY(9) DETERMINISTIC RETURN '\x82\xa0'",
         b"SET NAMES utf8mb3",
         b"CREATE FUNCTION emoji() RETURNS VARBINARY(9) DETERMINISTIC RETURN _utf8mb4'\xf0\x9f\x98\x80'",
         b"SET collation_connection = utf16_general_ci",
@@ -101,11 +105,14 @@ async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> R
     let observe = async |client: &mut Conn, id: u32| {
         sql::run(client, &[format!("INSERT INTO d.t (id) VALUES ({id})")]).await?;
         let query = format!(
-            "SELECT same, HEX(raw), HEX(t.letter), HEX(v.letter), d.is_same('a'), HEX(d.emoji()) \
-             FROM d.t, d.v WHERE id = {id}"
+            "SELECT same, HEX(raw), HEX(t.letter), HEX(v.letter), d.is_same('a'), HEX(d.emoji()), \
+             HEX(d.kana()) FROM d.t, d.v WHERE id = {id}"
         );
         let collation = "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = 'd'";
-        anyhow::Ok((sql::rows(client, &query).await?, sql::value(client, collation).await?))
+        let event =
+            "SELECT event_definition FROM information_schema.events WHERE event_schema = 'd'";
+        let settings = [sql::value(client, collation).await?, sql::value(client, event).await?];
+        anyhow::Ok((sql::rows(client, &query).await?, settings))
     };
     let expected = observe(&mut old, 1).await?;
 

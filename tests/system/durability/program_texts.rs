@@ -27,7 +27,7 @@ async fn create_objects(client: &mut Conn, database: &str) -> Result<()> {
         "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW BEGIN SET/*!99999 x*/NEW.n = 5--/*!50001 1*/; END",
         "CREATE PROCEDURE p() BEGIN INSERT INTO t/*!99999 x*/VALUES (1 /*!50001 + 1*/, 0) /*!*/; END",
         "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DO/*!99999 x*/1 /*!50001 + 1*/",
-        "CREATE VIEW v AS SELECT/*!99999 x*/id, f() f, n, HEX('\0') h FROM/*!50001 t*/",
+        "CREATE VIEW v AS SELECT/*!99999 x*/id--/*!50001 */1 - 1 id, f() f, n, HEX('\0') h FROM/*!50001 t*/",
     ];
     sql::run(client, &objects).await?;
     client
@@ -108,6 +108,57 @@ async fn executable_comments_and_nul_bytes_survive_a_recovery() -> Result<()> {
     let is_named = |name| said.contains(&format!("FUNCTION `logged`.`{name}` was not recovered"));
     ensure!(is_named("lost") && !is_named("dropped"), "{said}");
     ensure!(said.contains("`dumped`.`cut` was not recovered") == is_mysql(), "{said}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strings_in_programs_and_views_keep_their_bytes() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT PRIMARY KEY, b BLOB) SHARD BY HASH (id)",
+        "CREATE TABLE k (id INT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO k VALUES (1), (2), (3), (4)",
+    ];
+    sql::run(&mut client, &setup).await?;
+    // The proxy runs each of these itself.
+    let objects = [
+        ("PROCEDURE o", "() INSERT INTO t SELECT id, ? FROM k", "CALL o()"),
+        (
+            "FUNCTION o",
+            "() RETURNS BLOB BEGIN SET @a = 1; RETURN (SELECT ? FROM k LIMIT 1); END",
+            "INSERT INTO t VALUES (1, o())",
+        ),
+        (
+            "TRIGGER o",
+            " BEFORE INSERT ON t FOR EACH ROW SET NEW.b = (SELECT ? FROM k LIMIT 1)",
+            "INSERT INTO t VALUES (1, '')",
+        ),
+        ("VIEW o", " AS SELECT id, ? AS b FROM k", "INSERT INTO t SELECT * FROM o"),
+    ];
+    let strings: [(&str, &[u8], &str); 6] = [
+        ("utf8mb4", b"_binary'\xfc\xfe'", "FCFE"),
+        ("utf8mb3", b"_utf8mb4'\xf0\x9f\x98\x80'", "F09F9880"),
+        ("latin1", b"_latin1'a' '\xfc'", "61FC"),
+        ("latin1", b"_utf8mb4'\xc3\xbc'", "C3BC"),
+        ("latin1", b"'\xfc'", "FC"),
+        ("gbk", b"_binary'\xa8\xb9'", "A8B9"),
+    ];
+    for (names, string, expected) in strings {
+        for (object, rest, call) in objects {
+            let (before, after) = rest.split_once('?').unwrap_or_default();
+            let create =
+                [format!("CREATE {object}{before}").as_bytes(), string, after.as_bytes()].concat();
+            sql::run(&mut client, &[format!("SET NAMES {names}")]).await?;
+            client.query_drop(create).await?;
+            sql::run(&mut client, &["SET NAMES utf8mb4", call]).await?;
+            let stored = sql::rows(&mut client, "SELECT DISTINCT HEX(b) FROM t").await?;
+            ensure!(stored == [[expected]], "{object} in {names}: {stored:?}, not {expected}");
+            sql::run(&mut client, &["DELETE FROM t", &format!("DROP {object}")]).await?;
+        }
+    }
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! text. The binlog is in row format, so no later row depends on it. No I/O.
 
 use shardline_model::sql::quote_qualified;
-use shardline_router::lexer::{Scanner, SqlMode, Tokens};
+use shardline_router::lexer::{Lexer, SqlMode, Tokens};
 use std::collections::BTreeMap;
 
 const KINDS: [&str; 6] = ["FUNCTION", "PROCEDURE", "PACKAGE", "TRIGGER", "EVENT", "VIEW"];
@@ -124,15 +124,7 @@ impl OmittedObjects {
 
 /// The first tokens of a statement whose rest may be malformed.
 fn head(sql: &[u8]) -> Tokens<'_> {
-    let mode = SqlMode { ansi_quotes: true, ..SqlMode::default() };
-    let mut scanner = Scanner::new(sql, mode).ok();
-    let next = || {
-        let scanner = scanner.as_mut()?;
-        scanner.skip_trivia(&mut |_| {}).ok()?;
-        scanner.token().ok()?
-    };
-    let tokens = std::iter::from_fn(next).take(HEAD_TOKENS).collect();
-    Tokens { sql, mode, tokens, comments: Vec::new() }
+    Lexer::leading_tokens(sql, SqlMode { ansi_quotes: true, ..SqlMode::default() }, HEAD_TOKENS)
 }
 
 #[cfg(test)]

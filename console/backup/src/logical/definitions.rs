@@ -184,7 +184,7 @@ async fn create_all(
     databases: &[String],
 ) -> Result<Vec<(String, OperationError)>, OperationError> {
     let used_by = |all: &[DefinitionEntry]| {
-        all.iter().flat_map(DefinitionEntry::dependencies).collect::<BTreeSet<_>>()
+        all.iter().flat_map(objects::dependencies).collect::<BTreeSet<_>>()
     };
     let (used, mut first, mut left) = (used_by(entries), entries.to_vec(), Vec::new());
     for entry in first.iter_mut().filter(|it| used.contains(&it.label())) {

@@ -2,6 +2,7 @@
 
 use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
+pub use shardline_codec::object::{DefinitionEntry, ObjectSettings};
 use shardline_syntax::ddl::ShownTable;
 
 /// The current backup format version. Version 2 added encryption, and version 3 the accounts and
@@ -124,40 +125,6 @@ pub struct PartEntry {
     pub sha256: String,
     /// Row count and checksum of the file.
     pub content: RowChecksum,
-}
-
-/// A view or a stored program.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DefinitionEntry {
-    /// Object type, such as `VIEW` or `PROCEDURE`.
-    pub kind: String,
-    /// Database name.
-    pub database: String,
-    /// Object name.
-    pub name: String,
-    /// The `CREATE` statement.
-    pub create: String,
-    /// Its bytes in hexadecimal, if they are not UTF-8.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub create_hex: Option<String>,
-    /// The settings to create it with; `None` before format 4.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settings: Option<ObjectSettings>,
-}
-
-/// The settings that an object keeps from its creation. Those that do not apply to it are empty.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObjectSettings {
-    /// `sql_mode`.
-    pub sql_mode: String,
-    /// `time_zone`.
-    pub time_zone: String,
-    /// `character_set_client`.
-    pub character_set: String,
-    /// `collation_connection`.
-    pub collation: String,
-    /// The default collation of its database.
-    pub database_collation: String,
 }
 
 /// A rule for tables that are created without a distribution clause.

@@ -50,6 +50,7 @@ impl fmt::Debug for Login {
 /// A logged-in session.
 pub struct Session {
     connection: Conn,
+    pub(super) is_proxy: bool,
 }
 
 /// Waits until a consistent snapshot opens, which implies that earlier transactions are resolved.
@@ -126,7 +127,7 @@ impl Session {
         let connection = login
             .map_err(|_| refused(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| refused(chain(&error)))?;
-        let mut session = Self { connection };
+        let mut session = Self { connection, is_proxy: code == "proxy" };
         session.run(SETTINGS).await?;
         // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
         let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;

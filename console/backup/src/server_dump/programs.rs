@@ -7,11 +7,12 @@ use super::{
 };
 use crate::logical::{manifest::DefinitionEntry, objects};
 use shardline_admin::error::OperationError;
-use shardline_codec::{SESSION, definition::TableSchema};
-use shardline_model::{
-    catalog::Catalog,
-    sql::{quote_identifier, quote_string},
+use shardline_codec::{
+    SESSION,
+    definition::TableSchema,
+    object::{Creation, Destination, KINDS, PACKAGE_KINDS},
 };
+use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +25,7 @@ pub(super) async fn read(
     let collations = list(source, "schema_name, default_collation_name", "schemata", "1").await?;
     let collations: BTreeMap<_, _> = collations.into_iter().map(Into::into).collect();
     let databases: Vec<String> = collations.keys().cloned().collect();
-    let kinds = [&objects::PACKAGE_KINDS[..], &objects::KINDS].concat();
+    let kinds = [&PACKAGE_KINDS[..], &KINDS].concat();
     let all =
         objects::read_verbatim(&mut source.session().await?, &kinds, &databases, |_, _, _| true)
             .await?;
@@ -87,26 +88,14 @@ impl ProgramScript {
     }
 
     fn create(&mut self, object: &DefinitionEntry) {
-        let settings = object.settings.clone().unwrap_or_default();
-        let then = &settings.database_collation;
-        let now = self
-            .collations
-            .get(&object.database)
-            .filter(|now| !then.is_empty() && *now != then)
-            .cloned();
-        let database = quote_identifier(&object.database);
-
-        self.push(format!("USE {database}"));
-        if now.is_some() {
-            self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(then)));
-        }
-        self.push(settings.sql());
-        self.statements.push(object.statement());
-        self.push(crate::logical::objects::RESET_NAMES.to_owned());
-        self.push(SESSION.to_owned());
-        if let Some(now) = now {
-            self.push(format!("ALTER DATABASE {database} COLLATE {}", quote_string(&now)));
-        }
+        let Creation { before, create, after } = object.creation(Destination {
+            collation: self.collations.get(&object.database).map_or("", String::as_str),
+            may_be_mariadb_proxy: false,
+            settings: SESSION,
+        });
+        before.into_iter().for_each(|sql| self.push(sql));
+        self.statements.push(create);
+        after.into_iter().for_each(|sql| self.push(sql));
     }
 }
 

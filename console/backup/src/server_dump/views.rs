@@ -34,8 +34,9 @@ pub(super) fn in_dependency_order(mut waiting: Vec<DefinitionEntry>) -> Vec<Defi
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
         let labels: BTreeSet<_> = waiting.iter().map(DefinitionEntry::label).collect();
-        let is_ready =
-            |view: &DefinitionEntry| view.dependencies().iter().all(|it| !labels.contains(it));
+        let is_ready = |view: &DefinitionEntry| {
+            crate::logical::objects::dependencies(view).iter().all(|it| !labels.contains(it))
+        };
         let mut ready: Vec<_>;
         (ready, waiting) = waiting.into_iter().partition(is_ready);
         // Views in a cycle are invalid, and their placeholders depend on nothing.

@@ -5,6 +5,7 @@ use shardline_model::{
     event::{Event, EventStatus},
 };
 use shardline_results::answer::{self, Table};
+use shardline_router::lexer::charset::is_ascii_safe;
 use shardline_wire::value::ColumnType;
 
 /// The columns of SHOW EVENTS, each with its name in `information_schema`.
@@ -58,7 +59,13 @@ pub fn column(event: &Event, name: &str, catalog: &Catalog) -> Option<String> {
         "LAST_EXECUTED" => event.last_executed.as_ref()?,
         "EVENT_COMMENT" => &event.comment,
         "ORIGINATOR" => "1",
-        "CHARACTER_SET_CLIENT" => event.collation.split('_').next()?,
+        // Dumps read the definition without conversion, and load it in this character set.
+        "CHARACTER_SET_CLIENT" => event
+            .collation
+            .split('_')
+            .next()
+            .filter(|it| is_ascii_safe(it) && event.create_sql().is_ascii())
+            .unwrap_or("utf8mb4"),
         "COLLATION_CONNECTION" => &event.collation,
         "DATABASE_COLLATION" => &catalog.databases.get(&event.database)?.collation,
         _ => return None,

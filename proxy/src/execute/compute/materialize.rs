@@ -121,6 +121,11 @@ impl Executor {
         }
         let sql = format!("SHOW CREATE FUNCTION {}", full_name(name));
         let row = self.shared.distributed.control.query(shard, &sql).await.ok()?.rows.pop()?;
+        let text = |column: usize| std::str::from_utf8(row.get(column)?.as_deref()?).ok();
+        let mode = self.mode.changed_to(text(1)?).ok()?;
+        if shardline_router::stored_text::may_be_damaged(text(2)?.as_bytes(), text(3)?, mode) {
+            return None;
+        }
         known.put(version, name.clone(), row.clone());
         Some(row)
     }

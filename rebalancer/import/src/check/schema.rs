@@ -25,6 +25,7 @@ use shardline_model::{
     table_definition::TableSharding,
 };
 use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local_index};
+use shardline_router::lexer::charset::is_allowed_for_clients;
 use shardline_router::{
     clause,
     lexer::SqlMode,
@@ -363,7 +364,7 @@ async fn check_objects(
                 }
                 object => object?,
             };
-            if object.create.is_empty() {
+            if object.definition.create.is_empty() {
                 let fix = "GRANT SELECT ON mysql.proc (MariaDB) or SHOW_ROUTINE ON *.* (MySQL) to the account.";
                 report.add(
                     Obstacle,
@@ -379,8 +380,9 @@ async fn check_objects(
                     "Change or drop it.",
                 );
             }
-            if let Some(user) = object
-                .runs_as()
+            if let Some(user) = crate::definers::definer_of(&object, source)
+                .filter(|_| object.runs_as_definer())
+                .map(|it| it.user)
                 .filter(|it| !catalog.users.contains_key(it) && !settings.with_accounts)
             {
                 let message = format!(
@@ -403,7 +405,9 @@ async fn read(source: &mut Server, kind: ObjectKind, name: &Name) -> Result<Obje
     if kind == ObjectKind::View {
         source.run(format!("SHOW COLUMNS FROM {}", name.quoted())).await?;
     }
-    source.object(kind, name).await
+    let mut object = source.object(kind, name).await?;
+    object.definition.transcode_for_proxy(source).await?;
+    Ok(object)
 }
 
 /// Plans an object's `CREATE`, and returns why the cluster refuses it.
@@ -416,9 +420,13 @@ fn plan(
     if object.kind == ObjectKind::Sequence && dialect.family == shardline_binlog::Family::Mysql {
         return Err("MySQL has no sequences".to_owned());
     }
-    let sql_mode = SqlMode::parse(&object.sql_mode)
+    let charset = object.definition.settings.as_ref().map_or("", |it| &it.character_set);
+    if !is_allowed_for_clients(charset) {
+        return Err(format!("its text cannot be converted from {charset} without a change"));
+    }
+    let sql_mode = SqlMode::parse(object.sql_mode())
         .map_err(|mode| format!("sql_mode {} is not supported", mode.0))?;
-    prepare(&object.create, (&object.name.0, sql_mode), router, catalog)
+    prepare(&object.definition.create, (&object.name.0, sql_mode), router, catalog)
 }
 
 fn prepare(

@@ -22,9 +22,12 @@ const REQUIRED: [(&str, &str); 4] = [
     ("binlog_row_image", "FULL"),
     ("binlog_row_value_options", ""),
 ];
+/// MySQL's name for what expressions and parameters get. MariaDB 11 has it in `character_set_collations`.
+const UTF8MB4_COLLATION: &str = "default_collation_for_utf8mb4";
 /// The defaults that change what an application's statements do.
-const BEHAVIOR: [&str; 10] = [
+const BEHAVIOR: [&str; 11] = [
     "sql_mode",
+    UTF8MB4_COLLATION,
     "time_zone",
     "system_time_zone",
     "div_precision_increment",
@@ -44,12 +47,11 @@ const TO_WRITE: [&str; 7] = ["INSERT", "UPDATE", "DELETE", "CREATE", "DROP", "AL
 type Variables = BTreeMap<String, String>;
 
 async fn variables(server: &mut Server) -> Result<Variables> {
-    Ok(server
-        .texts("SHOW GLOBAL VARIABLES")
-        .await?
-        .into_iter()
-        .map(|[name, value]| (name, value))
-        .collect())
+    let shown = server.texts("SHOW GLOBAL VARIABLES").await?;
+    let mut all = Variables::from_iter(shown.into_iter().map(|[name, value]| (name, value)));
+    let collation = server.value("SELECT COLLATION(CONVERT(_latin1'' USING utf8mb4))").await?;
+    all.insert(UTF8MB4_COLLATION.to_owned(), collation);
+    Ok(all)
 }
 
 /// Returns whether the schema can be checked too.
@@ -128,12 +130,13 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
             own.get(name).zip(cluster.get(name)).filter(|(old, new)| old != new)
         {
             let message = format!("The source has {name}='{old}', and the shards have '{new}'.");
-            report.add(
-                Warning,
-                "settings",
-                message,
-                "Give the shards the same value, or set it in the application's sessions.",
-            );
+            let fix = if name == UTF8MB4_COLLATION {
+                "Name the collation wherever an expression or a parameter names utf8mb4, or set \
+                 character_set_collations on MariaDB 11 shards."
+            } else {
+                "Give the shards the same value, or set it in the application's sessions."
+            };
+            report.add(Warning, "settings", message, fix);
         }
     }
 }

@@ -23,8 +23,8 @@ use shardline_model::{
     id::ShardId,
     sql::quote_identifier,
 };
-use shardline_router::{lexer::SqlMode, plan::TableName, reserved::OWN_SCHEMA};
-use shardline_syntax::ddl::ShownTable;
+use shardline_router::{lexer::SqlMode, plan::TableName, reserved::OWN_SCHEMA, stored_text};
+use shardline_syntax::ddl::{ShownTable, splice};
 use shardline_txn_driver::control::ControlError;
 
 /// The result of an ALTER TABLE dry run.
@@ -274,6 +274,10 @@ pub(super) async fn dry_run_view(
     let copy = copy(exec, "view");
     let create = format!("CREATE VIEW {} {body}", crate::cluster::schema::full_name(&copy));
     let made = async |exec: &mut Executor| {
+        // A server prints a view in the client character set of its creation.
+        let names = exec.state.names().with_utf8_client();
+        let charset = names.collation().split('_').next().unwrap_or_default().to_owned();
+        exec.state.set_names(names);
         exec.on_shard(shard, create.as_bytes()).await?;
         let definition = super::read_definition(exec, shard, &copy).await?;
         // An empty sql_mode gives the quoting and escaping that the parser expects.
@@ -285,13 +289,38 @@ pub(super) async fn dry_run_view(
         // MySQL omits the default database from qualified names.
         exec.state.set_database(Some(OWN_SCHEMA));
         let sql = format!("SHOW CREATE VIEW {}", crate::cluster::schema::full_name(&copy));
-        let rows = crate::cluster::schema::texts(exec.query_shard(shard, &sql).await?);
-        let text = rows.into_iter().next().and_then(|row| row.into_iter().nth(1).flatten());
+        let shown = exec.query_shard(shard, &sql).await?.rows.concat().into_iter().nth(1).flatten();
+        let text = shown
+            .and_then(|it| stored_text::with_exact_strings(&it, "utf8mb4", SqlMode::default()));
         let text = text.ok_or_else(|| SqlError::no_such_table(&copy.database, &copy.table))?;
-        Ok((definition, text))
+        let text = with_strings_in(exec, shard, text, &charset).await?;
+        Ok((definition, String::from_utf8_lossy(&text).into_owned()))
     };
     let made = in_own_schema(exec, "VIEW", shard, &[&copy], made).await;
     made.map_err(|failure| renamed(failure, &copy, view))
+}
+
+/// Gives the non-ASCII strings of a view the character set of the connection that defines it.
+async fn with_strings_in(
+    exec: &mut Executor,
+    shard: ShardId,
+    text: Vec<u8>,
+    charset: &str,
+) -> Result<Vec<u8>, Failure> {
+    if charset.starts_with("utf8") {
+        return Ok(text);
+    }
+    let mut edits = Vec::new();
+    for (range, value) in stored_text::plain_strings(&text) {
+        let sql = format!(
+            "SELECT HEX(CONVERT({} USING {charset}))",
+            shardline_router::utf8_literal(&value)
+        );
+        let digits = crate::cluster::schema::texts(exec.query_shard(shard, &sql).await?).concat();
+        let digits = String::from_iter(digits.into_iter().flatten());
+        edits.push((range, format!(" _{charset} x'{digits}'")));
+    }
+    Ok(splice(&text, edits))
 }
 
 /// Has a server parse the body of a stored program.

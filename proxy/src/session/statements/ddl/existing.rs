@@ -232,8 +232,26 @@ async fn show_create(
     name: &TableName,
 ) -> Result<String, SqlError> {
     let shown = query(shared, shard, &format!("SHOW CREATE TABLE {}", full_name(name))).await?;
-    let create = shown.into_iter().flatten().nth(1).flatten();
-    create.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))
+    let mut values = shown.into_iter().flatten().skip(1).flatten();
+    let create =
+        values.next().ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
+    // Only a view has a character set.
+    let is_damaged = |charset: String| {
+        create.contains(char::REPLACEMENT_CHARACTER)
+            || shardline_router::stored_text::may_be_damaged(
+                create.as_bytes(),
+                &charset,
+                SqlMode::default(),
+            )
+    };
+    if values.next().is_some_and(is_damaged) {
+        let reason = "the view has a string whose bytes the server does not print exactly";
+        return Err(SqlError::not_supported(
+            reason,
+            "drop it, and create it again through Shardline",
+        ));
+    }
+    Ok(create)
 }
 
 /// Refuses an object if another server has one of its name with another definition or other triggers.

@@ -15,12 +15,14 @@ use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::{catalog::Table, details::Trigger};
 use shardline_model::{definer::Definer, sql::quote_qualified};
+use shardline_programs::value::ResultFormat;
 use shardline_router::trigger::BodyTraits;
 use shardline_router::{
     definer::Clauses,
     lexer::SqlMode,
     plan::{Routine, TableName},
     procedure::{Procedure, with_declared_types},
+    stored_text::with_exact_strings,
 };
 use shardline_wire::{OkPacket, status::Status};
 use std::sync::Arc;
@@ -125,14 +127,42 @@ impl Session {
             return Ok(row);
         }
         let full = quote_qualified(&name.database, &name.table);
-        let mut shown =
-            self.rows(format!("SHOW CREATE {} {full}", routine.word()).as_bytes()).await?;
-        let row = shown.rows.pop().unwrap_or_default();
+        let show = format!("SHOW CREATE {} {full}", routine.word());
+        let unconverted = ResultFormat { keeps_charsets: true, ..ResultFormat::default() };
+        let mut row =
+            self.rows_in(show.as_bytes(), unconverted).await?.rows.pop().unwrap_or_default();
+        if let [_, Some(sql_mode), Some(create), Some(charset), ..] = &mut row[..]
+            && !create.is_ascii()
+        {
+            let mode =
+                self.exec.mode.changed_to(&String::from_utf8_lossy(sql_mode)).unwrap_or_default();
+            *create =
+                self.definition_in_utf8(create, &String::from_utf8_lossy(charset), mode).await?;
+        }
         if row.get(2).is_some_and(Option::is_some) {
             let own = row.iter().map(|value| value.as_deref().map(Bytes::copy_from_slice));
             known.put(version, name.clone(), own.collect());
         }
         Ok(row)
+    }
+
+    /// Converts a routine's text from the character set that it was created in.
+    async fn definition_in_utf8(
+        &mut self,
+        stored: &[u8],
+        charset: &str,
+        mode: SqlMode,
+    ) -> Result<Bytes, ProcedureStepError> {
+        let text = with_exact_strings(stored, charset, mode).unwrap_or_else(|| stored.to_vec());
+        if charset.starts_with("utf8") || charset == "binary" {
+            return Ok(text.into());
+        }
+        let convert = format!(
+            "SELECT CONVERT(_{charset} x'{}' USING utf8mb4)",
+            data_encoding::HEXLOWER.encode(&text)
+        );
+        let converted = self.rows(convert.as_bytes()).await?.rows.concat().pop().flatten();
+        Ok(converted.ok_or_else(|| SqlError::invalid_characters(charset))?)
     }
 
     /// Returns a procedure's current definition.

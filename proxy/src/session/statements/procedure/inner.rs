@@ -192,7 +192,11 @@ impl Session {
         if self.exec.temporary.is_any() {
             return ResultFormat::EXACT;
         }
-        ResultFormat::of(sql, &self.exec.catalog(), self.exec.mode)
+        let mut format = ResultFormat::of(sql, &self.exec.catalog(), self.exec.mode);
+        // A string literal is in the connection's character set.
+        format.keeps_charsets |=
+            !sql.is_ascii() && !self.exec.state.names().collation().starts_with("utf8");
+        format
     }
 
     /// Runs a query whose rows are for [`Session::typed_row`].

@@ -1,0 +1,109 @@
+//! Lists objects, and reads one from `SHOW CREATE`.
+
+use super::{DefinitionEntry, ObjectSettings};
+use crate::query::{Query, bytes};
+use shardline_binlog::literal;
+use shardline_model::sql::{quote_qualified, quote_string};
+
+/// The query for the names of a database's objects of one kind, or of its tables and sequences for
+/// `TABLE`. Triggers are in firing order.
+pub fn list_sql(kind: &str, database: &str) -> String {
+    select(kind, database, "")
+}
+
+/// Like [`list_sql`], with each trigger's table or each event's status in a second column.
+pub fn list_details_sql(kind: &str, database: &str) -> String {
+    let detail = match kind {
+        "TRIGGER" => ", event_object_table",
+        "EVENT" => ", status",
+        _ => "",
+    };
+    select(kind, database, detail)
+}
+
+fn select(kind: &str, database: &str, detail: &str) -> String {
+    let (noun, rest) = match kind {
+        "FUNCTION" | "PROCEDURE" | "PACKAGE" | "PACKAGE BODY" => {
+            ("routine", format!("AND routine_type = '{kind}' ORDER BY"))
+        }
+        "TRIGGER" => ("trigger", "ORDER BY action_order,".to_owned()),
+        "EVENT" => ("event", "ORDER BY".to_owned()),
+        "VIEW" | "SEQUENCE" => ("table", format!("AND table_type = '{kind}' ORDER BY")),
+        _ => ("table", "AND table_type NOT IN ('VIEW', 'TEMPORARY') ORDER BY".to_owned()),
+    };
+    let name = quote_string(database);
+    format!(
+        "SELECT {noun}_name{detail} FROM information_schema.{noun}s WHERE {noun}_schema = {name} \
+         AND (@@lower_case_table_names OR CAST({noun}_schema AS BINARY) = {name}) {rest} 1"
+    )
+}
+
+/// Reads an object, or a sequence. Its statement is empty if the account may not see it. The session
+/// must have `character_set_results = binary`, or the server would convert the strings in it.
+///
+/// # Errors
+/// A query fails.
+pub async fn read<Q: Query>(
+    server: &mut Q,
+    kind: &str,
+    database: &str,
+    name: &str,
+) -> Result<DefinitionEntry, Q::Error> {
+    let show = format!("SHOW CREATE {kind} {}", quote_qualified(database, name));
+    let mut values = server.query(show.as_bytes()).await?.concat().into_iter().skip(1);
+    let mut next = |is_shown: bool| is_shown.then(|| values.next()?).flatten().unwrap_or_default();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let sql_mode = text(&next(!matches!(kind, "VIEW" | "SEQUENCE")));
+    let time_zone = text(&next(kind == "EVENT"));
+    let mut create = next(true).to_vec();
+    let [character_set, collation, database_collation] = [(); 3].map(|()| text(&next(true)));
+    let settings =
+        ObjectSettings { sql_mode, time_zone, character_set, collation, database_collation };
+    if !matches!(kind, "VIEW" | "SEQUENCE" | "TRIGGER") {
+        encode_name_and_comment(server, &mut create, kind, name, &settings).await?;
+    }
+
+    let [kind, database, name] = [kind, database, name].map(str::to_owned);
+    let mut entry =
+        DefinitionEntry { kind, database, name, settings: Some(settings), ..Default::default() };
+    entry.set_statement(&create);
+    Ok(entry)
+}
+
+/// A server prints a routine's name and comment, and an event's name, in UTF-8 with backslash escapes, whatever the
+/// character set and SQL mode of the rest. Rewrites them to match the rest.
+async fn encode_name_and_comment<Q: Query>(
+    server: &mut Q,
+    create: &mut Vec<u8>,
+    kind: &str,
+    name: &str,
+    ObjectSettings { character_set, sql_mode, .. }: &ObjectSettings,
+) -> Result<(), Q::Error> {
+    const COMMENT: &[u8] = b"\n    COMMENT '";
+    let comment = find(create, COMMENT).filter(|_| kind != "EVENT").and_then(|at| {
+        let start = at + COMMENT.len();
+        Some(start..start + find(&create[start..], b"'\n")?)
+    });
+    let name = find(create, name.as_bytes()).map(|at| at..at + name.len());
+    for (range, is_escaped) in [(comment, true), (name, false)] {
+        let Some(range) = range else { continue };
+        let Ok(mut text) = String::from_utf8(create[range.clone()].to_vec()) else { continue };
+        if is_escaped && sql_mode.contains("NO_BACKSLASH_ESCAPES") {
+            let plain = |it: &str| it.replace("\\n", "\n").replace("\\r", "\r");
+            text = text.split("\\\\").map(plain).collect::<Vec<_>>().join("\\");
+        }
+        let encoded = if text.is_ascii() {
+            text.into_bytes()
+        } else {
+            let text = literal::text("utf8mb4", text.as_bytes());
+            let convert = format!("SELECT CONVERT({text} USING {character_set})");
+            bytes(&server.query(convert.as_bytes()).await?.concat(), 0).to_vec()
+        };
+        create.splice(range, encoded);
+    }
+    Ok(())
+}
+
+fn find(text: &[u8], part: &[u8]) -> Option<usize> {
+    text.windows(part.len().max(1)).position(|window| window == part)
+}
