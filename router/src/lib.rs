@@ -20,6 +20,7 @@ pub mod load;
 pub mod mode_change;
 pub mod named_tables;
 pub mod naming;
+pub mod normalize;
 mod parse;
 pub mod sequence_values;
 pub use parse::STACK_BYTES;

@@ -282,8 +282,8 @@ pub enum Rewrite {
     InlineParameters,
     /// Convert the text to UTF-8, so that its names can be looked up.
     ConvertNames,
-    /// Make a view's or a stored program's text safe to store: [`crate::stored_text`].
-    NormalizeDefinition,
+    /// Resolve its executable comments: [`crate::normalize`].
+    Normalize,
     /// Split a write into statements on single rows: [`crate::write_statement`].
     RowByRow,
     /// Run a write with `foreign_key_checks` off: [`WriteEffects::needs_checks_off`].

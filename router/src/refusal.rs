@@ -44,7 +44,7 @@ impl Refusal {
             Rewrite::RowByRow
             | Rewrite::SkipChecks
             | Rewrite::SetVariables
-            | Rewrite::NormalizeDefinition
+            | Rewrite::Normalize
             | Rewrite::CallFunctions => NOT_SUPPORTED,
         };
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }

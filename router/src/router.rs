@@ -92,7 +92,10 @@ impl Router {
             sql_mode: view.sql_mode,
             allow_explicit_ids: view.allow_explicit_ids,
         };
-        if let Some(template) = self.cache.get(sql, digest, &context) {
+        // The digest omits comments.
+        if !digest.depends_on_version
+            && let Some(template) = self.cache.get(sql, digest, &context)
+        {
             return Ok(template);
         }
         let (template, keep) = plan(sql, view, catalog, digest).or_else(|refusal| {
@@ -102,7 +105,9 @@ impl Router {
         let named = StatementDigest::new(&digest.text, view.database);
         let hint = digest.hint.clone().map(|at| RoutingHint::parse(&digest.text[at], catalog));
         let hint = hint.transpose()?;
-        if hint.is_some_and(|hint| hint.shard.is_some()) && template.rewrite().is_some() {
+        let is_rewritten =
+            template.rewrite().is_some_and(|it| it.0 != crate::plan::Rewrite::Normalize);
+        if hint.is_some_and(|hint| hint.shard.is_some()) && is_rewritten {
             return Err(crate::hint::not_confinable());
         }
         let template = Arc::new(template.named(named, hint));
@@ -138,6 +143,7 @@ fn plan(
             Err(Refusal::empty())
         };
     }
+    crate::normalize::check(&tokens)?;
     let several = tokens.iter().any(|token| token.kind == TokenKind::Semicolon);
     if several && !session::routine::is_block(&tokens) {
         return Err(Refusal::syntax(
@@ -152,7 +158,6 @@ fn plan(
         return Err(Refusal::of_parameters());
     }
     reserved::names(&tokens)?;
-    crate::stored_text::check(&tokens)?;
     let plan = match session::recognise(&tokens, view.database)? {
         Recognised::Statement => {
             let template = planner::plan(&tokens, view, catalog)?;

@@ -143,6 +143,22 @@ async fn accounts_may_what_they_may_on_one_server() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_comment_hides_a_table() -> Result<()> {
+    let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    sql::run(&mut cluster.connect(0).await?, &SCHEMA[..12]).await?;
+    let mut client = sql::connect(app(cluster.proxies[0].port(), "app", "secret")).await?;
+    // MySQL runs the query in each.
+    for (before, after) in
+        [("/*!500001*", "+*/"), ("/*M! /* */", "+ -- */\n"), ("/*M!100000 /* */", "+ -- */\n")]
+    {
+        let query = format!("SELECT {before} (SELECT MAX(v) FROM bank.branch) {after} 0");
+        ensure!(sql::value(&mut client, &query).await.ok().as_deref() != Some("20"), "{query}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rights_follow_at_once_and_nothing_gets_round_them() -> Result<()> {
     let yaml = "users:\n  root: {password: ''}\n  \
                 reader: {password: r, rights: ['SELECT ON bank.*']}\n"

@@ -103,8 +103,8 @@ impl Session {
                 self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
-            Some((Rewrite::NormalizeDefinition, _)) => {
-                let text = shardline_router::stored_text::normalize(sql, self.exec.mode);
+            Some((Rewrite::Normalize, _)) => {
+                let text = shardline_router::normalize::normalize(sql, self.exec.mode);
                 let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
                 return Box::pin(self.describe_statement(&text, protocol)).await;
             }

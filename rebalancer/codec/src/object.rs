@@ -10,6 +10,7 @@ pub use read::{list_details_sql, list_sql, read};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_model::sql::quote_identifier;
 use std::ops::Range;
 
 /// The kinds of objects, in the order of their creation.
@@ -119,6 +120,21 @@ impl DefinitionEntry {
             let at = (1..tokens.len()).find(|at| tokens.is_keyword(at - 1, "PRESERVE"))?;
             tokens.is_keyword(at, "ENABLE").then(|| tokens[at].span.range())
         });
+    }
+
+    /// Returns a view under another name; `None` if that cannot be written in its character set.
+    pub fn view_named(&self, name: &str) -> Option<Self> {
+        let mut view = Self { name: name.to_owned(), ..self.clone() };
+        if name == self.name {
+            return Some(view);
+        }
+        view.replace(&quote_identifier(name), |view, tokens| {
+            let first = view.kind_token(tokens)? + 1;
+            let at = if tokens.kind(first + 1) == Some(TokenKind::Dot) { first + 2 } else { first };
+            Some(tokens.get(at)?.span.range())
+        });
+        let is_utf8 = self.settings.as_ref().is_none_or(|it| it.character_set.starts_with("utf8"));
+        Some(view).filter(|it| it.create != self.create && (is_utf8 || name.is_ascii()))
     }
 
     /// The statement up to its name, which has the `DEFINER` clause and lexes in any SQL mode.

@@ -29,6 +29,8 @@ pub struct Digest {
     pub parameters: usize,
     /// Where the options of a routing hint are in `text`, which ends with them.
     pub hint: Option<std::ops::Range<usize>>,
+    /// Whether servers of different versions may read the statement differently.
+    pub depends_on_version: bool,
 }
 
 impl Digest {
@@ -49,16 +51,18 @@ impl Digest {
         let mut scanner = Scanner::new(sql, mode)?;
         let mut previous: Option<Token> = None;
         let mut index = 0;
-        let mut hint = None;
+        let (mut hint, mut depends_on_version) = (None, false);
         loop {
             let gap = scanner.skip_trivia(&mut |comment| {
                 hint = hint_options(comment.span.of(sql)).or(hint);
+                depends_on_version |= comment.depends_on_version(sql, mode);
             })?;
             let Some(token) = scanner.token()? else { break };
             self.push(sql, previous, token, gap, index)?;
             previous = Some(token);
             index += 1;
         }
+        self.depends_on_version = depends_on_version;
         self.hint = hint.map(|options| self.push_hint(options));
         self.fingerprint = xxh3_128(&self.text);
         Ok(())

@@ -98,6 +98,18 @@ impl SqlMode {
         Ok(Self { server_version, utf8, utf8_names, ..Self::parse(text)? })
     }
 
+    /// Whether the oldest supported server and a future one differ on a comment with this version.
+    pub(crate) fn differs_by_version(self, version: u32, own: bool) -> bool {
+        let (oldest, future) =
+            if self.is_mariadb() { (100_600, 999_998) } else { (80_000, 99_998) };
+        let runs = |server_version| Self { server_version, ..self }.executes(version, own);
+        // MySQL's versions may have six digits too.
+        let is_future_mysql = !self.is_mariadb() && !own && (100_000..999_999).contains(&version);
+        runs(oldest) != runs(future)
+            || runs(oldest) != self.executes(version, own)
+            || is_future_mysql
+    }
+
     /// Whether the server executes a comment with this version. MariaDB skips versions that it
     /// regards as newer MySQL syntax, unless the comment is its own (`/*M!`).
     pub(crate) fn executes(self, version: u32, own: bool) -> bool {

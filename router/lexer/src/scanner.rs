@@ -125,19 +125,22 @@ impl<'a> Scanner<'a> {
             return Ok(());
         }
         self.position += if own { 4 } else { 3 };
-        let digits = (0..6).take_while(|&i| self.peek(i).is_ascii_digit()).count();
+        // MySQL takes a sixth digit for part of the version only before white space.
+        let digits_max = if self.mode.is_mariadb() || has(self.peek(6), SPACE) { 6 } else { 5 };
+        let digits = (0..digits_max).take_while(|&i| self.peek(i).is_ascii_digit()).count();
         if digits >= 5 {
             let version = (0..digits).fold(0, |v, i| v * 10 + u32::from(self.peek(i) - b'0'));
             self.position += digits;
             if !self.mode.executes(version, own) {
                 let content = self.position;
-                self.consume_comment(start, true)?;
+                self.consume_comment(start, !own || self.mode.is_mariadb())?;
                 let content = Span { start: content as u32, end: self.position as u32 - 2 };
                 self.report(CommentKind::Skipped { version, content }, start, comments);
                 return Ok(());
             }
         } else if own && !self.mode.is_mariadb() {
-            self.consume_comment(start, true)?;
+            // MySQL takes it for a plain comment, in which none nests.
+            self.consume_comment(start, false)?;
             self.report(CommentKind::Block, start, comments);
             return Ok(());
         }

@@ -23,3 +23,22 @@ fn numbers_and_names() {
         [UserVariable, SystemVariable, UserVariable, Introducer, String, Word, NationalString, Hex]
     );
 }
+
+#[test]
+fn mysql_takes_a_sixth_digit_only_before_white_space() {
+    let count = |sql: &str, version: &str| {
+        crate::Lexer::tokenize(sql.as_bytes(), crate::SqlMode::of_server(version))
+            .map(|it| it.len())
+    };
+    assert_eq!(count("/*!500001,a*/", "8.4.2"), Ok(3));
+    assert_eq!(count("/*!500001 ,a*/", "8.4.2"), Ok(0));
+    assert_eq!(count("/*!500001,a*/", "10.11.2"), Ok(0));
+}
+
+#[test]
+fn no_comment_nests_in_what_mysql_takes_for_a_plain_one() {
+    for sql in ["/*M! /* */ a -- */", "/*M!100000 /* */ a -- */"] {
+        let tokens = crate::Lexer::tokenize(sql.as_bytes(), crate::SqlMode::of_server("8.4.2"));
+        assert_eq!(tokens.map(|it| it.len()), Ok(1), "{sql}");
+    }
+}

@@ -160,6 +160,25 @@ pub struct Comment {
     pub before_token: u32,
 }
 
+impl Comment {
+    /// Whether it is, or starts, an executable comment that only some versions of the servers run.
+    #[inline]
+    pub fn depends_on_version(self, sql: &[u8], mode: SqlMode) -> bool {
+        if !matches!(self.kind, CommentKind::Skipped { .. } | CommentKind::ExecutableStart) {
+            return false;
+        }
+        let text = self.span.of(sql);
+        let version = match self.kind {
+            CommentKind::Skipped { version, .. } => version,
+            _ => text
+                .iter()
+                .filter(|it| it.is_ascii_digit())
+                .fold(0, |sum, it| sum * 10 + u32::from(it - b'0')),
+        };
+        mode.differs_by_version(version, text.starts_with(b"/*M"))
+    }
+}
+
 /// The kind of a comment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommentKind {

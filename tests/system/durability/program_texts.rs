@@ -112,6 +112,35 @@ async fn executable_comments_and_nul_bytes_survive_a_recovery() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn views_that_were_invalid_at_the_dump_keep_their_definitions_when_renamed() -> Result<()> {
+    let (cluster, folder) = (UpCluster::start(&["--shards", "1"], None).await?, Folder::new()?);
+    let (mut client, mut shard) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    let table = "CREATE TABLE d.card (id INT PRIMARY KEY, number VARCHAR(20))";
+    sql::run(&mut client, &["CREATE DATABASE d", table]).await?;
+    // The catalog does not know the second pair.
+    for (session, name) in [(&mut client, "d.cards"), (&mut shard, "d.direct")] {
+        let open = format!("CREATE VIEW {name} AS SELECT number FROM d.card");
+        let masked =
+            format!("CREATE VIEW {name}_new AS SELECT RIGHT(number, 1) number FROM d.card");
+        sql::run(session, &[open, masked]).await?;
+    }
+    sql::run(&mut client, &["DROP TABLE d.card"]).await?;
+    let archive = start_archive(&cluster, &folder).await?;
+    sql::run(&mut client, &[table, "INSERT INTO d.card VALUES (1, '123')"]).await?;
+    for (session, name) in [(&mut client, "d.cards"), (&mut shard, "d.direct")] {
+        sql::run(session, &[format!("RENAME TABLE {name} TO {name}_old, {name}_new TO {name}")])
+            .await?;
+    }
+    wait_until_archived(&archive).await?;
+
+    let recovered = UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+    let query = "SELECT * FROM d.cards, d.cards_old, d.direct, d.direct_old";
+    let rows = sql::rows(&mut recovered.connect_shard("s1").await?, query).await?;
+    ensure!(rows == [["3", "123", "3", "123"]], "{rows:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn strings_in_programs_and_views_keep_their_bytes() -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let mut client = cluster.connect().await?;

@@ -3,6 +3,7 @@
 
 use super::source::Source;
 use crate::logical::{manifest::DefinitionEntry, objects, session::Session};
+use data_encoding::HEXLOWER;
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
@@ -58,9 +59,16 @@ pub(super) fn placeholder(catalog: &Catalog, view: &DefinitionEntry) -> [String;
         format!("CREATE TABLE IF NOT EXISTS _shardline.{MARKER} (definition LONGBLOB)"),
         format!("INSERT INTO _shardline.{MARKER} VALUES ({definition})"),
         format!(
-            "CREATE SQL SECURITY INVOKER VIEW {name} AS SELECT {columns} FROM _shardline.{MARKER}"
+            "CREATE SQL SECURITY INVOKER VIEW {name} AS SELECT {columns} FROM _shardline.{MARKER} \
+             WHERE definition = {}",
+            tag(view)
         ),
     ]
+}
+
+/// The string by which a placeholder refers to its definition. A replay may give it another view's name.
+fn tag(view: &DefinitionEntry) -> String {
+    format!("'{}'", HEXLOWER.encode(quote_qualified(&view.database, &view.name).as_bytes()))
 }
 
 /// Replaces each remaining placeholder by its view, without logging that.
@@ -75,7 +83,7 @@ pub async fn resolve_placeholders(
     let mut server = Session::on_server(address, account).await?;
     server.run("SET SESSION sql_log_bin = 0").await?;
     let list = format!(
-        "SELECT table_schema, table_name FROM information_schema.views \
+        "SELECT table_schema, table_name, view_definition FROM information_schema.views \
          WHERE view_definition LIKE '%`_shardline`.`{MARKER}`%'"
     );
     let placeholders = server.texts(&list).await?;
@@ -87,9 +95,18 @@ pub async fn resolve_placeholders(
 
     let mut views = Vec::new();
     for row in placeholders {
-        let [database, name] = &row[..] else { continue };
-        let own = stored.iter().find(|it| it.database == *database && it.name == *name).cloned();
-        views.extend(own.or_else(|| from_catalog(catalog, database, name)));
+        let [database, name, text] = &row[..] else { continue };
+        let own =
+            stored.iter().find(|it| text.contains(&tag(it))).and_then(|it| it.view_named(name));
+        let view = own.or_else(|| from_catalog(catalog, database, name));
+        if view.is_none() {
+            tracing::warn!(
+                database,
+                view = name,
+                "the view's definition is unknown; drop or replace it"
+            );
+        }
+        views.extend(view);
     }
     for view in &mut views {
         view.edit(|create| create.replacen("CREATE", "CREATE OR REPLACE", 1));
@@ -101,7 +118,7 @@ pub async fn resolve_placeholders(
     server.run(&format!("DROP TABLE IF EXISTS _shardline.{MARKER}")).await
 }
 
-/// The definition of a view that was renamed after the dump, or whose dump has none.
+/// The definition of a view whose placeholder has no [`tag`], as in the dumps of earlier releases.
 fn from_catalog(catalog: &Catalog, database: &str, name: &str) -> Option<DefinitionEntry> {
     let select = catalog.table(database, name)?.view.as_ref()?;
     Some(DefinitionEntry {

@@ -10,10 +10,10 @@ use shardline_model::catalog::Catalog;
 use shardline_router::{
     expand::{self, InlineContext},
     lexer::Lexer,
+    normalize,
     plan::{Refusal, Rewrite},
     search::QueryExpansion,
     sequence_values::SequenceCalls,
-    stored_text,
     template::literal_sql,
     variable_hints::VariableHints,
 };
@@ -53,9 +53,9 @@ impl Session {
                 let text = self.with_literals(&statement)?;
                 self.statement(statement.written_as(&text), None, Instant::now()).await
             }
-            Rewrite::NormalizeDefinition => {
+            Rewrite::Normalize => {
                 drop(catalog);
-                let text = stored_text::normalize(statement.sql, self.exec.mode);
+                let text = normalize::normalize(statement.sql, self.exec.mode);
                 let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
                 self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
             }
