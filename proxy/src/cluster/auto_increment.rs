@@ -22,6 +22,7 @@ const REVOCATIONS: &str = "id-revocations";
 const REVOCATION_RECORDS: u64 = 256;
 /// How long a statement waits for the other proxies to discard their blocks.
 const REVOKE_MAX: Duration = Duration::from_secs(15);
+const SMALLINT_BLOCK: u64 = 32;
 
 /// The unused part of a table's block: `next..end`.
 #[derive(Debug, Default)]
@@ -84,7 +85,7 @@ impl Sequences {
         if let Some(range) = block.take(count) {
             return Ok(range);
         }
-        let wanted = self.block.max(count);
+        let wanted = self.block_size(table).max(count);
         let range = self.meta.reserve(table, wanted, None).await.map_err(reserve_error)?;
         (block.next, block.end) = (range.start, range.end);
         block
@@ -116,7 +117,7 @@ impl Sequences {
         let block = self.block_of(table);
         let mut block = block.lock().await;
         let Advance::ReserveFrom(first) = block.advance(high) else { return Ok(()) };
-        match self.meta.reserve(table, self.block, Some(first)).await {
+        match self.meta.reserve(table, self.block_size(table), Some(first)).await {
             Ok(range) => (block.next, block.end) = (range.start, range.end),
             // The value fits the column, but the sequence has no values after it.
             Err(ReserveError::Refused(_)) => *block = Block::default(),
@@ -156,6 +157,17 @@ impl Sequences {
         }
         block.claimed = end;
         Ok(())
+    }
+
+    /// A restart, a backup or a copy skips the rest of a block, so it is a small part of a column's range.
+    fn block_size(&self, table: TableId) -> u64 {
+        let catalog = self.meta.catalog();
+        let column = catalog.table_by_id(table).and_then(|it| it.columns.get(it.auto_increment?));
+        match column.map(|it| it.type_name()) {
+            Some("tinyint") => 1,
+            Some("smallint") => self.block.min(SMALLINT_BLOCK),
+            _ => self.block,
+        }
     }
 
     fn revocation_name(table: TableId) -> String {

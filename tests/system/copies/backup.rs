@@ -67,6 +67,8 @@ async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
         "CREATE TABLE single (id INT AUTO_INCREMENT PRIMARY KEY)",
         "CREATE TABLE other.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES d.sharded (id))",
         "INSERT INTO sharded VALUES ()",
+        "CREATE TABLE tiny (id TINYINT AUTO_INCREMENT PRIMARY KEY) SHARD BY HASH (id)",
+        "INSERT INTO tiny VALUES (), ()",
         "CREATE TABLE names (k VARCHAR(4) CHARSET cp932, b BINARY(2), PRIMARY KEY (k, b)) SHARD BY HASH (k, b)",
         "INSERT INTO names VALUES (_cp932 x'8790', x'ff'), (_cp932 x'ed40', ''), ('表', 1), ('a', 2)",
         "CREATE TABLE days (id INT PRIMARY KEY CHECK (id > 0), code INT UNIQUE, at TIMESTAMP NULL, \
@@ -140,6 +142,8 @@ async fn an_overwrite_reissues_no_id_and_names_what_differs() -> Result<()> {
         client.query_drop(format!("INSERT INTO {table} VALUES ()")).await?;
         ensure!(client.last_insert_id() > Some(50_000), "{table}: {:?}", client.last_insert_id());
     }
+    client.query_drop("INSERT INTO tiny VALUES ()").await?;
+    ensure!(client.last_insert_id() < Some(10), "tiny: {:?}", client.last_insert_id());
     ensure!(is_mysql() || sql::value(client, "SELECT NEXTVAL(numbers)").await? == "50001");
     ensure!(
         sql::value(client, "SELECT status FROM information_schema.events").await? == "DISABLED"
