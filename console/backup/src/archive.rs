@@ -40,7 +40,7 @@ pub mod fetch;
 mod files;
 mod large_statements;
 pub mod lifted_constraints;
-mod omitted_objects;
+pub mod omitted_objects;
 mod replay_script;
 mod server_programs;
 pub mod shard_load;

@@ -36,7 +36,7 @@ pub(super) struct RestoredState {
     /// The settings that the servers have taken from the original's.
     options: BTreeSet<String>,
     leftovers: Leftovers,
-    /// The rules that keep clients from tables without their constraints.
+    /// The rules that keep clients from tables without their constraints or triggers.
     blocked: Vec<String>,
     lives: BTreeSet<Incarnation>,
     /// The next AUTO_INCREMENT value of each table.
@@ -149,7 +149,7 @@ pub(super) async fn restore_servers(
     if let Some(change) = shared.change(&catalog) {
         catalog.apply(&change).map_err(|error| Failure::new(ExitReason::Failed, error))?;
     }
-    let blocked = block_tables(&mut catalog, &leftovers.lifted)?;
+    let blocked = block_tables(&mut catalog, &leftovers)?;
     let mut restored = RestoredState {
         catalog,
         options,
@@ -201,8 +201,13 @@ impl RestoredState {
         let lifted = BTreeSet::from_iter(self.leftovers.lifted.iter().map(|it| &it.sql)).into_iter().map(|sql| {
             format!("a constraint or index depends on the session; before you admit clients, run with the application's time zone and SQL mode: {sql}")
         });
-        let others = self.leftovers.omitted.iter().chain(&self.blocked).cloned();
-        options.into_iter().chain(others).chain(lifted).collect()
+        let others = self.leftovers.omitted.iter().map(|(object, error)| object.warning(error));
+        options
+            .into_iter()
+            .chain(others)
+            .chain(self.blocked.iter().cloned())
+            .chain(lifted)
+            .collect()
     }
 
     /// Writes the restored state to a new metadata service.

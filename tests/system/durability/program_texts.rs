@@ -85,6 +85,13 @@ async fn executable_comments_and_nul_bytes_survive_a_recovery() -> Result<()> {
     shard.query_drop(&b"SAVEPOINT `\x82\xa0`"[..]).await?;
     sql::run(&mut shard, &["DELETE FROM logged.t", "COMMIT"]).await?;
     sql::run(&mut client, &["CALL logged.p()"]).await?;
+    if !is_mysql() {
+        // As an earlier release created it.
+        let trigger = "TRIGGER logged.old BEFORE INSERT ON logged.u FOR EACH ROW BEGIN SET/*!99999 x*/NEW.n = 1; END";
+        sql::run(&mut client, &["CREATE TABLE logged.u (n INT)", &format!("CREATE {trigger}")])
+            .await?;
+        sql::run(&mut shard, &[format!("CREATE OR REPLACE {trigger}")]).await?;
+    }
     wait_until_archived(&archive).await?;
 
     let mut recovered =
@@ -101,6 +108,11 @@ async fn executable_comments_and_nul_bytes_survive_a_recovery() -> Result<()> {
     let mut shard = recovered.connect_shard("s1").await?;
     sql::run(&mut shard, &["SET sql_log_bin = 0", "DROP EVENT dumped.`あ`"]).await?;
     if !is_mysql() {
+        let blocked = restored.query_drop("INSERT INTO logged.u VALUES (0)").await;
+        ensure!(
+            format!("{blocked:?}").contains("without a constraint or a trigger"),
+            "{blocked:?}"
+        );
         sql::run(&mut shard, &["USE dumped", "SET sql_mode = ORACLE"]).await?;
         ensure!(sql::value(&mut shard, "SELECT k.f()").await? == "7");
     }

@@ -101,7 +101,7 @@ mod slow {
         let violation =
             format!("INSERT INTO d.{violation} (id, ts) VALUES (7, '2020-01-01 14:00')");
         let refused = sql::run(&mut restored, &[violation]).await;
-        ensure!(format!("{refused:?}").contains("lifted a constraint"), "{refused:?}");
+        ensure!(format!("{refused:?}").contains("without a constraint"), "{refused:?}");
         for rule in output.split([' ', '`']).filter(|it| it.starts_with("recovery-")) {
             ends_with(&recovered, 0, &["rule", "remove", rule]).await?;
         }

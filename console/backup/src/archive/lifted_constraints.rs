@@ -1,6 +1,7 @@
 //! Lifts the constraints and indexes that a recovery cannot compute as the original did. They depend on the
 //! writing session's settings, such as its time zone, which a binary log does not record for each row.
 
+use super::shard_load::Leftovers;
 use crate::{
     logical::{checks::violated_check, session::Session},
     server_dump::{block_on, is_dumped},
@@ -71,23 +72,28 @@ impl Lifted {
     }
 }
 
-/// Adds a rule for each table that lacks a constraint, and returns what to tell the operator.
+/// Adds a rule for each table that lacks a constraint or a trigger, and returns what to tell the operator.
 ///
 /// # Errors
 /// The catalog rejects a rule.
 pub fn block_tables(
     catalog: &mut Catalog,
-    pending: &BTreeSet<PendingDdl>,
+    leftovers: &Leftovers,
 ) -> Result<Vec<String>, OperationError> {
-    let tables = pending.iter().filter(|it| it.is_unenforced).filter_map(|it| {
-        Some((catalog.table(&it.database, &it.table)?.id, format!("{}.{}", it.database, it.table)))
+    let lifted = leftovers.lifted.iter().filter(|it| it.is_unenforced);
+    let lifted = lifted.filter_map(|it| catalog.table(&it.database, &it.table));
+    let triggers = leftovers.omitted.keys().filter(|it| it.kind == "TRIGGER");
+    let unguarded = triggers.filter_map(|trigger| {
+        let mut tables = catalog.databases.get(&trigger.database)?.tables.values();
+        tables.find(|table| table.triggers().iter().any(|it| it.name == trigger.name))
     });
+    let tables = lifted.chain(unguarded).map(|it| (it.id, format!("{}.{}", it.database, it.name)));
     let mut warnings = Vec::new();
     for (id, table) in BTreeSet::from_iter(tables) {
         let name = format!("recovery-{}", id.0);
         let note = format!(
-            "the recovery lifted a constraint of {table}; run `shardline rule remove {name}`, and then the \
-             ALTER TABLE statements that `shardline up` printed"
+            "the recovery left {table} without a constraint or a trigger; run `shardline rule remove {name}`, \
+             and then create what `shardline up` named"
         );
         warnings.push(format!("a table is blocked: {note}"));
         let rule = StatementRule {

@@ -18,12 +18,33 @@ const DUPLICATE_MEMBER: u16 = 1291;
 const UNKNOWN_COLUMN: u16 = 1054;
 const NO_SUCH_ROUTINE: u16 = 1305;
 
+/// A view or a stored program.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ObjectName {
+    /// Its keyword, such as `TRIGGER`.
+    pub kind: String,
+    /// Its database.
+    pub database: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl ObjectName {
+    /// What to tell the operator if it is omitted because of a server's `error`.
+    pub fn warning(&self, error: &str) -> String {
+        format!(
+            "{} {} was not recovered; before you admit clients, drop it and create it again. \
+             The server rejects its stored text: {error}",
+            self.kind,
+            quote_qualified(&self.database, &self.name)
+        )
+    }
+}
+
 /// The object that a statement creates, alters or drops.
 struct Target {
     is_drop: bool,
-    kind: String,
-    /// The kind and the qualified name, for messages.
-    label: String,
+    object: ObjectName,
     /// The name as it is written; for a `DROP`, all names.
     names: Vec<u8>,
 }
@@ -31,8 +52,8 @@ struct Target {
 /// Follows the statements of one shard's recovery.
 #[derive(Default)]
 pub(super) struct OmittedObjects {
-    /// Why each object is missing, by its label.
-    reasons: BTreeMap<String, String>,
+    /// Why each object is missing.
+    pub(super) reasons: BTreeMap<ObjectName, String>,
     /// The last `USE` statement.
     database: Vec<u8>,
     /// On MySQL, the statement that has set the current GTID.
@@ -51,38 +72,28 @@ impl OmittedObjects {
         } else if !self.reasons.is_empty()
             && let Some(target) = self.target(sql)
         {
-            self.reasons.remove(&target.label);
+            self.reasons.remove(&target.object);
         }
     }
 
     /// Returns what to run in place of a statement that has failed, if the recovery can go on. That
     /// takes the statement's GTID, and drops any earlier version of its object.
     pub(super) fn omit(&mut self, sql: &[u8], code: u16, message: &str) -> Option<Vec<Vec<u8>>> {
-        let Target { is_drop, kind, label, names } = self.target(sql)?;
+        let Target { is_drop, object, names } = self.target(sql)?;
+        let drop = [format!("DROP {} IF EXISTS ", object.kind).into_bytes(), names].concat();
         // Dumps of earlier releases lack packages, and may have a trigger that names a dropped column.
         let is_unloadable = [PARSE_ERROR, DUPLICATE_MEMBER, NO_SUCH_ROUTINE].contains(&code)
-            || (code == UNKNOWN_COLUMN && kind == "TRIGGER");
-        if !is_unloadable && !self.reasons.contains_key(&label) {
+            || (code == UNKNOWN_COLUMN && object.kind == "TRIGGER");
+        if !is_unloadable && !self.reasons.contains_key(&object) {
             return None;
         }
         if is_drop {
-            self.reasons.remove(&label);
+            self.reasons.remove(&object);
         } else {
-            self.reasons.entry(label).or_insert_with(|| message.to_owned());
+            self.reasons.entry(object).or_insert_with(|| message.to_owned());
         }
-        let drop = [format!("DROP {kind} IF EXISTS ").into_bytes(), names].concat();
         let steps = [Some(b"ROLLBACK".to_vec()), self.set_gtid.clone(), Some(drop)];
         Some(steps.into_iter().flatten().collect())
-    }
-
-    /// What to tell the operator.
-    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.reasons.iter().map(|(label, reason)| {
-            format!(
-                "{label} was not recovered; before you admit clients, drop it and create it again. \
-                 The server rejects its stored text: {reason}"
-            )
-        })
     }
 
     fn target(&self, sql: &[u8]) -> Option<Target> {
@@ -111,12 +122,11 @@ impl OmittedObjects {
         };
         let database =
             if last > first { name(&tokens, first) } else { name(&head(&self.database), 1) };
-        let label = format!("{kind} {}", quote_qualified(&database, &name(&tokens, last)));
+        let object = ObjectName { kind, database, name: name(&tokens, last) };
         let end = if is_drop { sql.len() } else { tokens.get(last)?.span.end as usize };
         Some(Target {
             is_drop,
-            kind,
-            label,
+            object,
             names: sql[tokens[first].span.start as usize..end].to_vec(),
         })
     }
@@ -152,10 +162,10 @@ mod tests {
         ] {
             assert_eq!(last_step(&mut objects, sql, PARSE_ERROR), Some(format!("DROP {drop}")));
         }
-        assert_eq!(objects.warnings().count(), 3);
+        assert_eq!(objects.reasons.len(), 3);
         assert!(last_step(&mut objects, "DROP TRIGGER e.g", 1360).is_some());
         objects.observe(b"CREATE FUNCTION d.f() RETURNS INT RETURN 1");
-        let left = Vec::from_iter(objects.warnings());
+        let left = Vec::from_iter(objects.reasons.iter().map(|it| it.0.warning(it.1)));
         assert!(left.len() == 1 && left[0].starts_with("PACKAGE BODY `d`.`k` was not"), "{left:?}");
     }
 

@@ -7,7 +7,7 @@ use super::{
     large_statements::split,
     lifted_constraints::{Lifted, PendingDdl, discard_load, lift, locate, review_indexes},
     log_file::{files_after, start},
-    omitted_objects::{OmittedObjects, PARSE_ERROR},
+    omitted_objects::{ObjectName, OmittedObjects, PARSE_ERROR},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
     replay_script,
@@ -22,7 +22,7 @@ use shardline_mysql::{
     connection::{Connection, Error},
 };
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs::File,
     io::{self, BufRead, BufReader},
     path::{Path, PathBuf},
@@ -49,8 +49,8 @@ const CONSUME_LAST_GTID: &str = "EXECUTE IMMEDIATE IF(@@session.gtid_seq_no > 0,
 pub struct Leftovers {
     /// The constraints and indexes to create again.
     pub lifted: BTreeSet<PendingDdl>,
-    /// A warning for each view or stored program that is missing.
-    pub omitted: BTreeSet<String>,
+    /// The views and stored programs that are missing, each with the server's error.
+    pub omitted: BTreeMap<ObjectName, String>,
 }
 
 pub(super) struct ShardLoad {
@@ -98,7 +98,7 @@ impl ShardLoad {
         }
         Ok(Leftovers {
             lifted: pending.into_iter().collect(),
-            omitted: omitted.warnings().collect(),
+            omitted: std::mem::take(&mut omitted.reasons),
         })
     }
 
