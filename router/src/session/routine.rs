@@ -287,7 +287,9 @@ impl SideEffects {
                     || functions::is_of_session(tokens.text(at))
             }
             false => {
+                // A binlog does not show whose savepoint a ROLLBACK TO names. The proxy's names do.
                 is(at, OUTSIDE)
+                    || is(at, &["ROLLBACK"])
                     || (is(at, &["FOR"])
                         && (is(at + 1, &["SYSTEM_TIME"]) || is(at.wrapping_sub(1), &["VALUE"])))
                     || (is(at, &["HANDLER"]) && !is(at + 1, &["FOR"]))

@@ -70,6 +70,7 @@ async fn an_overwrite_checks_outside_keys_and_stops_the_old_events() -> Result<(
         "CREATE DATABASE other",
         "CREATE TABLE other.fits (id INT PRIMARY KEY, c INT, FOREIGN KEY (c) REFERENCES d.t (id))",
         "CREATE TABLE other.newer (id INT PRIMARY KEY, c INT, FOREIGN KEY (c, id) REFERENCES d.t (iban, id))",
+        "CREATE TABLE other.near (id INT PRIMARY KEY) SHARD BY HASH (id) COLOCATE (d.t)",
         "CREATE EVENT d.often ON SCHEDULE EVERY 1 SECOND DO UPDATE d.t SET v = v - 1",
     ];
     sql::run(&mut client, &later).await?;
@@ -103,9 +104,13 @@ async fn an_overwrite_checks_outside_keys_and_stops_the_old_events() -> Result<(
             Ok(())
         })
         .await?;
-        sql::run(&mut client, &["DO RELEASE_LOCK('batch')"]).await
+        // As if an interrupted restore had begun to create it.
+        let late = "CREATE TABLE d._shardline_restore_1_0_t (id INT PRIMARY KEY)";
+        sql::run(&mut client, &[late, "DO RELEASE_LOCK('batch')"]).await
     };
-    tokio::try_join!(json(&cluster, &restore), release)?;
+    let (report, ()) = tokio::try_join!(json(&cluster, &restore), release)?;
+    ensure!(report.to_string().contains("other.near is no longer colocated with d.t"), "{report}");
+    ensure!(sql::rows(&mut client, "SHOW TABLES FROM d").await? == [["t"]]);
     ensure!(sql::value(&mut client, "SELECT SUM(v) FROM d.t").await? == "200");
     ensure!(sql::rows(&mut client, "SHOW CREATE TABLE other.fits").await? == definition);
     Ok(())

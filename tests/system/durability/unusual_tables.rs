@@ -56,6 +56,40 @@ async fn a_new_foreign_key_waits_for_its_parent_rows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn compensation_tells_savepoints_of_one_name_apart() -> Result<()> {
+    let (cluster, mut client) = start().await?;
+    // After a write to such a table, MariaDB logs the changes that a savepoint undoes.
+    let engine = if is_mysql() { "InnoDB" } else { "MyISAM" };
+    let setup = [
+        "CREATE TABLE ledger (account INT, amount INT) SINGLE ON s2",
+        "INSERT INTO ledger VALUES (1, 100), (2, 200)",
+        &format!("CREATE TABLE m (n INT) ENGINE = {engine} SINGLE ON s2"),
+        "CREATE TRIGGER deleted AFTER DELETE ON ledger FOR EACH ROW SAVEPOINT a",
+        "CREATE TABLE tried (n INT) SINGLE ON s2",
+        "CREATE TRIGGER tries AFTER INSERT ON tried FOR EACH ROW \
+         BEGIN SAVEPOINT a; DELETE FROM ledger WHERE account = 2; ROLLBACK TO a; END",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let writes = [
+        "INSERT INTO ledger VALUES (3, 300)",
+        "SAVEPOINT a",
+        "DELETE FROM ledger WHERE account = 1",
+        "INSERT INTO m VALUES (1)",
+        "ROLLBACK TO a",
+        "INSERT INTO tried VALUES (1)",
+    ];
+    leave_in_doubt(&cluster, &mut client, &writes).await?;
+    sql::run(&mut cluster.connect_shard("s1").await?, &[ALLOW_DECISIONS]).await?;
+    wait::until("the branch is compensated", HANG, async || {
+        let query = "SELECT amount FROM d.ledger ORDER BY 1";
+        let rows = sql::rows(&mut cluster.connect_shard("s2").await?, query).await?;
+        ensure!(rows == [["100"], ["200"]], "{rows:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn compensation_and_restore_return_their_rows() -> Result<()> {
     let (cluster, mut client) = start().await?;
     for shard in ["s1", "s2"] {

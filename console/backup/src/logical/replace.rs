@@ -15,7 +15,7 @@ use super::{
 };
 use shardline_admin::error::OperationError;
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Table, TableKind},
     id::TableId,
     reserved_names::{STAGED_PREFIX, is_index_table, is_staged},
     schema::SchemaObject,
@@ -295,7 +295,32 @@ impl<'a> Replacement<'a> {
                 session.run(&format!("ALTER TABLE {table} {}", drops.join(", "))).await?;
             }
         }
-        self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await
+        let notes = self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await?;
+        Ok([notes, self.lost_colocations(displaced)].concat())
+    }
+
+    /// Returns a note for each table of another database that stays with an old table's placement.
+    fn lost_colocations(&self, displaced: &Displaced) -> Vec<String> {
+        let catalog = self.target.meta.catalog();
+        let group = |id: TableId| match &catalog.table_by_id(id)?.kind {
+            TableKind::Sharded(sharding) => Some(sharding.group),
+            TableKind::Single { .. } | TableKind::Broadcast => None,
+        };
+        let note = |table: &Arc<Table>| {
+            let own = Some(group(table.id)?);
+            let mut left =
+                displaced.successors.iter().filter(|it| group(it.0) == own && group(it.1) != own);
+            let new = catalog.table_by_id(left.next()?.1)?;
+            Some(format!(
+                "{}.{} is no longer colocated with {}.{}; reshard it with COLOCATE",
+                table.database, table.name, new.database, new.name
+            ))
+        };
+        catalog
+            .tables()
+            .filter(|it| !self.databases.contains(&it.database))
+            .filter_map(note)
+            .collect()
     }
 
     async fn add_constraints(
@@ -361,6 +386,8 @@ impl<'a> Replacement<'a> {
         for marker in markers {
             session.run(&format!("DROP TABLE {marker}")).await?;
         }
+        // A proxy may have completed an interrupted restore's CREATE TABLE after this one began.
+        self.drop_tables(|table| is_staged(&table.name)).await?;
         Ok((!erased.is_empty()).then(|| {
             format!("replaced tables that are not in the recycle bin: {}", erased.join(", "))
         }))

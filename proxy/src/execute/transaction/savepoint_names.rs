@@ -1,5 +1,6 @@
 //! The names of clients' savepoints on the shards. The proxy, the servers and every reader of their
-//! binary logs must agree on which names are equal, so only plain ASCII reaches them. No I/O.
+//! binary logs must agree on which names are equal, so only a hash reaches them. A binary log does not show
+//! which savepoints are a trigger's or a function's, so no client's may have such a name either. No I/O.
 
 use shardline_model::general_ci_weight;
 use shardline_router::lexer::SqlMode;
@@ -15,11 +16,6 @@ pub(crate) fn canonical(name: &str, mode: SqlMode) -> String {
     } else {
         name.chars().map(|it| general_ci_weight(it).to_ascii_lowercase()).collect()
     };
-    let is_plain = folded.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    // Shardline's own savepoints must not replace a client's.
-    if is_plain && !folded.contains("shardline") {
-        return folded;
-    }
     format!("_shardline_client_{:016x}", xxh3_64(folded.as_bytes()))
 }
 
