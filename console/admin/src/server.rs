@@ -8,6 +8,7 @@ use shardline_model::swap::INTERNAL_DATABASE;
 use shardline_mysql::binlog_filter::is_logged;
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
+use tokio::time::error::Elapsed;
 
 /// Timeout for connecting and logging in.
 const LOGIN_MAX: Duration = Duration::from_secs(5);
@@ -52,6 +53,15 @@ pub fn login(address: &ServerAddress, account: &Account) -> OptsBuilder {
     options.ip_or_hostname(address.host.clone()).tcp_port(address.port).ssl_opts(tls)
 }
 
+/// Runs a statement, and returns the number of affected rows. A ping confirms its commit: a MySQL server that
+/// shuts down sends OK for commits that no replica has, but answers nothing more.
+pub async fn execute_confirmed(connection: &mut Conn, sql: &[u8]) -> mysql_async::Result<u64> {
+    connection.query_drop(sql).await?;
+    let affected = connection.affected_rows();
+    connection.ping().await?;
+    Ok(affected)
+}
+
 impl Server {
     /// Connects to a server. `name` identifies its shard in error messages.
     pub async fn connect(
@@ -74,8 +84,16 @@ impl Server {
 
     async fn answer(&mut self, sql: &str) -> Result<Vec<Row>, OperationError> {
         let asked = tokio::time::timeout(QUESTION_MAX, self.connection.query::<Row, _>(sql)).await;
-        match asked {
-            Ok(Ok(rows)) => Ok(rows),
+        self.label_error(sql, asked)
+    }
+
+    fn label_error<T>(
+        &self,
+        sql: &str,
+        response: Result<mysql_async::Result<T>, Elapsed>,
+    ) -> Result<T, OperationError> {
+        match response {
+            Ok(Ok(result)) => Ok(result),
             Ok(Err(error)) => Err(self.failed(sql, &chain(&error))),
             Err(_) => {
                 let seconds = QUESTION_MAX.as_secs();
@@ -185,7 +203,14 @@ impl Server {
 
     /// Runs a statement.
     pub async fn run(&mut self, sql: &str) -> Result<(), OperationError> {
-        self.rows(sql).await.map(|_| ())
+        self.execute(sql).await.map(drop)
+    }
+
+    /// Runs a statement, and returns the number of affected rows.
+    pub async fn execute(&mut self, sql: &str) -> Result<u64, OperationError> {
+        let executed = execute_confirmed(&mut self.connection, sql.as_bytes());
+        let response = tokio::time::timeout(QUESTION_MAX, executed).await;
+        self.label_error(sql, response)
     }
 
     fn failed(&self, sql: &str, reason: &str) -> OperationError {

@@ -235,7 +235,7 @@ impl Operations {
             let mut server =
                 shardline_admin::server::Server::connect_primary(shard, &self.control.account)
                     .await?;
-            server.texts(&format!("DROP TABLE IF EXISTS {name}")).await?;
+            server.run(&format!("DROP TABLE IF EXISTS {name}")).await?;
         }
         self.control.propose(Change::Recycle(Requires, RecycleChange::Forget(id))).await.map(drop)
     }

@@ -6,10 +6,7 @@ mod schedule;
 
 use crate::{Operations, PlanRequest, SCHEDULE_PAUSE, StartRequest, UntilRequest};
 use jiff::{Timestamp, civil::Date, tz::Offset};
-use shardline_admin::{
-    error::OperationError,
-    server::{Server, number},
-};
+use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::Shutdown;
 use shardline_config::{
     planner::{confirmations::Confirmations, full_name, rotated_tables},
@@ -151,8 +148,7 @@ impl Operations {
         let delete = format!("DELETE {} LIMIT {DELETED_ROWS}", expired_rows(table, cutoff));
         let (begun, mut rows, mut is_done) = (Instant::now(), 0, false);
         while !is_done && begun.elapsed() < DELETE_TIME && self.still_applies(table, rule) {
-            proxy.run(&delete).await?;
-            let deleted = number(&proxy.texts("SELECT ROW_COUNT()").await?.concat().concat());
+            let deleted = proxy.execute(&delete).await?;
             (rows, is_done) = (rows + deleted, deleted == 0);
         }
         if rows > 0 {

@@ -215,12 +215,37 @@ impl Connection {
         self.send(code::QUERY, sql).await?;
         let mut answers = Vec::new();
         let mut room = (ROWS_MAX, BYTES_MAX);
+        let mut may_have_committed = false;
         loop {
-            let (answer, status) = self.answer(&mut room).await?;
+            let (answer, status) = match self.head().await? {
+                Some(OkPacket { affected_rows, status, .. }) => {
+                    may_have_committed |= !status.contains(Status::IN_TRANS);
+                    (QueryResult { rows: Vec::new(), affected: affected_rows }, status)
+                }
+                None => self.read_rows(&mut room).await?,
+            };
             answers.push(answer);
             if !status.contains(Status::MORE_RESULTS) {
-                return Ok(answers);
+                break;
             }
+        }
+
+        if may_have_committed {
+            self.confirm_commit().await?;
+        }
+        Ok(answers)
+    }
+
+    /// A MySQL server that shuts down sends OK for commits that no replica has, but answers no ping.
+    async fn confirm_commit(&mut self) -> Result<(), Error> {
+        if self.backend.mariadb || session_defaults::is_proxy(self.version()) {
+            return Ok(());
+        }
+        self.send(code::PING, &[]).await?;
+        // An error from the server must not pass for a rejection of the statement.
+        match self.head().await {
+            Err(Error::Refused(error)) => Err(Error::Lost(error.to_string())),
+            answered => answered.map(drop),
         }
     }
 
@@ -230,11 +255,10 @@ impl Connection {
         answers.pop().ok_or(Error::Malformed)
     }
 
-    async fn answer(&mut self, room: &mut (usize, usize)) -> Result<(QueryResult, Status), Error> {
-        if let Some(ok) = self.head().await? {
-            let answer = QueryResult { rows: Vec::new(), affected: ok.affected_rows };
-            return Ok((answer, ok.status));
-        }
+    async fn read_rows(
+        &mut self,
+        room: &mut (usize, usize),
+    ) -> Result<(QueryResult, Status), Error> {
         let mut answer = QueryResult::default();
         loop {
             match self.next_row().await? {

@@ -2,7 +2,15 @@
 
 use anyhow::{Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{ClusterConfig, groups::ReplicatedCluster, sql, timing::HANG, wait};
+use shardline_backup::logical::session::Session;
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::{
+    account::{Account, endpoint},
+    connection::Connection,
+};
+use shardline_tests::{
+    ClusterConfig, Server, groups::ReplicatedCluster, server, sql, timing::HANG, wait,
+};
 use tokio::task::JoinHandle;
 
 const CLIENTS: usize = 8;
@@ -154,5 +162,48 @@ async fn a_shutdown_acknowledges_nothing() -> Result<()> {
     }
     // The outcome is unknown, unless s1 had only a branch, which is then compensated.
     ensure!(errors == [1158, 1158, 1180, 1180, 1213].map(Some), "{errors:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_acknowledges_no_commit_of_a_job() -> Result<()> {
+    let primary = Server::start_in_group(Default::default(), 1).await?;
+    let setup = [
+        "SET GLOBAL read_only = 0",
+        "SET sql_log_bin = 0",
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY)",
+    ];
+    sql::run(&mut primary.connect().await?, &setup).await?;
+    let socket = Some(primary.socket().display().to_string());
+    let address = ServerAddress { host: "127.0.0.1".into(), port: primary.port(), socket };
+    let known = server::account();
+    let account = Account { user: known.user, password: known.password, roots: None };
+    let mut mover = Connection::open(&endpoint(&address, &account)).await?;
+    let mut admin = shardline_admin::server::Server::connect("s1", &address, &account).await?;
+    let mut copier = Session::on_server(&address, &account).await?;
+
+    let shut_down = async {
+        let waiting =
+            "SELECT id FROM information_schema.processlist WHERE state RLIKE 'semi-sync|commit'";
+        wait::until("the commits wait", HANG, async || {
+            let found = sql::rows(&mut primary.connect().await?, waiting).await?;
+            ensure!(found.len() == 3, "{found:?}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut primary.connect().await?, &["SHUTDOWN"]).await
+    };
+    let (moved, repaired, copied, stopped) = tokio::join!(
+        mover.run(b"BEGIN; INSERT INTO d.t VALUES (1); COMMIT"),
+        admin.run("INSERT INTO d.t VALUES (2)"),
+        copier.run("INSERT INTO d.t VALUES (3)"),
+        shut_down
+    );
+    stopped?;
+    ensure!(
+        moved.is_err() && repaired.is_err() && copied.is_err(),
+        "{moved:?} {repaired:?} {copied:?}"
+    );
     Ok(())
 }

@@ -155,8 +155,13 @@ impl Session {
     }
 
     async fn run_with_timeout(&mut self, sql: &[u8]) -> Result<(), Error> {
-        let ran = tokio::time::timeout(ANSWER_MAX, self.connection.query_drop(sql)).await;
-        ran.unwrap_or_else(|_| Err(silent()))
+        let run = async {
+            if self.is_proxy {
+                return self.connection.query_drop(sql).await;
+            }
+            server::execute_confirmed(&mut self.connection, sql).await.map(drop)
+        };
+        tokio::time::timeout(ANSWER_MAX, run).await.unwrap_or_else(|_| Err(silent()))
     }
 
     /// Runs a statement. MariaDB accepts DDL on some tables only in the [`SIGNED_MODE`].
