@@ -154,6 +154,12 @@ async fn damage_is_found_by_row_and_repaired_exactly() -> Result<()> {
         ensure!(sql::value(&mut client, &format!("SELECT id FROM t WHERE e = '{e}'")).await? == id);
     }
 
+    // This number is stored as a negative zero.
+    sql::run(&mut first, &["UPDATE d.b SET f = 0"]).await?;
+    sql::run(&mut second, &["UPDATE d.b SET f = -1e-300"]).await?;
+    ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s2"]).await?;
+    ensure!(sql::value(&mut first, "SELECT ATAN2(f, -1) < 0 FROM d.b").await? == "1");
+
     // A branch in doubt may explain a difference, so nothing is repaired meanwhile.
     let in_doubt = [
         "INSERT INTO _shardline.branch VALUES ('x', 1, 2, '', 0, '', NOW() + INTERVAL 1 DAY)",

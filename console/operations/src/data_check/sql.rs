@@ -63,8 +63,11 @@ impl Value {
 
     /// A hash of the exact bytes of `values`.
     pub(super) fn digest(values: &[Self]) -> Self {
-        let parts =
-            list(values, |it| format!("IFNULL(SHA2(CAST({} AS BINARY),256),'')", it.exact()));
+        let parts = list(values, |it| match it.kind {
+            // A point has the bits. MariaDB does not print the sign of zero.
+            ValueKind::Float => format!("IFNULL(HEX(POINT({},0)),'')", it.sql),
+            _ => format!("IFNULL(SHA2(CAST({} AS BINARY),256),'')", it.exact()),
+        });
         let documents = values.iter().filter(|it| it.kind == ValueKind::Json);
         let types: String =
             documents.map(|it| format!(",SHA2({},256)", json_types(&it.sql))).collect();
