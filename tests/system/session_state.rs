@@ -263,6 +263,7 @@ async fn a_prepared_statement_keeps_the_syntax_of_its_sql_mode() -> Result<()> {
         (mode("NO_BACKSLASH_ESCAPES"), r"'C:\new\'", mode(""), Some(r"C:\new\")),
         (mode(""), r"'it\'s'", mode("NO_BACKSLASH_ESCAPES"), Some("it's")),
         (mode("ANSI"), "id || 0", mode(""), Some("70")),
+        (mode("ANSI"), "id || 'sql_mode'", mode(""), Some("7sql_mode")),
         (mode("HIGH_NOT_PRECEDENCE"), "NOT id BETWEEN 1 AND 2", mode(""), Some("0")),
         (mode("IGNORE_SPACE"), "TRIM (' a')", "SET sql_mode = DEFAULT".to_owned(), Some("a")),
         (

@@ -54,8 +54,15 @@ impl PreparedContext {
         let tokens = Lexer::tokenize(sql, exec.mode).ok()?;
         let has = |kind: TokenKind| tokens.iter().any(|it| it.kind == kind);
         // A statement that reads or assigns a variable must find the session's value.
-        let mentions =
-            |name: &[u8]| sql.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name));
+        let may_name_variable = |at: &usize| match tokens[*at].kind {
+            TokenKind::SystemVariable => true,
+            TokenKind::Word | TokenKind::QuotedIdentifier => tokens.is_keyword(0, "SET"),
+            _ => tokens.is_keyword(0, "SHOW"),
+        };
+        let mentions = |name: &[u8]| {
+            let mut texts = (0..tokens.len()).filter(may_name_variable).map(|at| tokens.text(at));
+            texts.any(|text| text.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name)))
+        };
         let uses_collation = mentions(b"collation_connection")
             || (tokens.is_keyword(0, "SET") && (mentions(b"names") || mentions(b"char")));
 
@@ -119,7 +126,7 @@ fn switch_database(exec: &mut Executor, database: Option<&str>) -> Option<Box<st
 }
 
 /// The value of `sql_mode` as a server prints it.
-fn mode_names(exec: &Executor, value: Option<&SqlLiteral>) -> String {
+pub(super) fn mode_names(exec: &Executor, value: Option<&SqlLiteral>) -> String {
     let default = || exec.shared.distributed.server_defaults.plain_mode();
     match value {
         None => default(),
