@@ -4,7 +4,7 @@
 use shardline_lexer::SqlMode;
 use shardline_syntax::{
     cursor::Sql,
-    ddl::{CreateTable, splice},
+    ddl::{AlterSpec, AlterTable, CreateTable, splice},
 };
 
 /// Adds `ENGINE` to a `CREATE TABLE`. `None` if it takes no default engine.
@@ -17,6 +17,25 @@ pub fn with_engine(sql: &[u8], mode: SqlMode, engine: &str) -> Option<Vec<u8>> {
         || (table.is_partitioned && tail.any(|at| at.is_any("ENGINE")));
     (!has_own && table.like.is_none() && !table.is_sequence)
         .then(|| splice(sql, [(end..end, format!(" ENGINE={engine} "))]))
+}
+
+/// Gives a `CREATE TABLE`, or an `ALTER TABLE` that names an engine, this one instead. `None` for other statements.
+pub fn with_enforced_engine(sql: &[u8], mode: SqlMode, engine: &str) -> Option<Vec<u8>> {
+    let tokens = Sql::new(sql, mode).ok()?;
+    let options = match CreateTable::read(tokens.cursor()) {
+        Some(table) => table.options,
+        None => {
+            let specs = AlterTable::read(tokens.cursor())?.specs.into_iter();
+            specs
+                .filter_map(
+                    |it| if let AlterSpec::Option(option) = it { Some(option) } else { None },
+                )
+                .collect()
+        }
+    };
+    let named = options.into_iter().filter(|it| it.name == "ENGINE");
+    let replaced = splice(sql, named.map(|it| (it.span, format!("ENGINE={engine} "))));
+    Some(with_engine(&replaced, mode, engine).unwrap_or(replaced))
 }
 
 /// Gives each `WEEK(date)` its second argument, as MySQL does when it stores an expression.

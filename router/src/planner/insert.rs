@@ -522,6 +522,7 @@ pub(crate) fn check_copy(
 fn is_computed(column: &Column, default: &str) -> bool {
     let is_time = ["timestamp", "datetime"].iter().any(|name| column.column_type.starts_with(name));
     default.contains('(')
+        || default.starts_with(['@', '`'])
         || (is_time && default.to_ascii_lowercase().starts_with("current_timestamp"))
 }
 

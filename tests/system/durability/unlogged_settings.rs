@@ -50,6 +50,13 @@ async fn replicas_build_the_same_tables() -> Result<()> {
             "SET innodb_strict_mode = 0, old_mode = ZERO_DATE_TIME_CAST, default_regex_flags = DOTALL",
             &format!("CREATE TABLE wide ({columns}) CHARSET latin1"),
             "ALTER TABLE t MODIFY at DATETIME",
+            "CREATE TABLE random (id INT PRIMARY KEY, u TEXT DEFAULT UUID())",
+            "INSERT INTO random (id) VALUES (1)",
+            "ALTER TABLE random ADD of_default TEXT DEFAULT (DEFAULT(u))",
+            "SET sql_mode = '', enforce_storage_engine = InnoDB",
+            "CREATE TABLE enforced (id INT PRIMARY KEY) ENGINE = MyISAM",
+            "ALTER TABLE words ENGINE 'Aria'",
+            "SET sql_mode = DEFAULT, enforce_storage_engine = NULL",
         ];
         sql::run(&mut client, &more).await?;
         let matches = "ALTER TABLE t ADD matches INT DEFAULT (CONCAT(id, '\n') REGEXP '1.')";

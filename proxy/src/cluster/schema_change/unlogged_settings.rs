@@ -4,9 +4,10 @@
 
 use crate::error::SqlError;
 use shardline_backend::state::SessionState;
-use shardline_ddl::explicit_defaults::{with_engine, with_week_mode};
+use shardline_ddl::explicit_defaults::{with_enforced_engine, with_engine, with_week_mode};
 use shardline_model::{catalog::Catalog, replay::is_unlogged};
 use shardline_router::{lexer::SqlMode, plan::DdlKind};
+use shardline_syntax::{cursor::Sql, ddl::CreateTable};
 
 /// Those that affect the table itself.
 const UNLOGGED: [&str; 6] = [
@@ -26,6 +27,29 @@ pub(crate) fn with_defaults(state: &SessionState, mode: SqlMode, sql: &[u8]) -> 
         .unwrap_or_else(|| sql.to_vec());
     let week_mode = state.variable("default_week_format").filter(|_| !mode.is_mariadb());
     week_mode.and_then(|it| with_week_mode(&sql, mode, &it.plain_text())).unwrap_or(sql)
+}
+
+/// Writes out the engine that the session's `enforce_storage_engine` would substitute.
+pub(crate) fn with_substituted_engine(
+    state: &SessionState,
+    mode: SqlMode,
+    mode_names: &str,
+    sql: &[u8],
+) -> Result<Vec<u8>, SqlError> {
+    let engine = state.variable("enforce_storage_engine").map(|it| it.plain_text());
+    let substitutes = !mode_names.contains("NO_ENGINE_SUBSTITUTION");
+    let Some(engine) = engine.filter(|it| substitutes && !it.is_empty() && it != "NULL") else {
+        return Ok(sql.to_vec());
+    };
+    let table = Sql::new(sql, mode).ok().and_then(|it| CreateTable::read(it.cursor()));
+    if table.is_some_and(|it| it.like.is_some()) {
+        let reason = "replicas would not apply this session's enforce_storage_engine to CREATE TABLE .. LIKE";
+        return Err(SqlError::not_supported(
+            reason,
+            "unset it, or add NO_ENGINE_SUBSTITUTION to sql_mode",
+        ));
+    }
+    Ok(with_enforced_engine(sql, mode, &engine).unwrap_or_else(|| sql.to_vec()))
 }
 
 /// Returns a warning if the statement builds a full-text index with the session's own stopwords.

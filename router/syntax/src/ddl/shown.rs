@@ -1,6 +1,6 @@
 //! The output of `SHOW CREATE TABLE`: its catalog entries, and edits that keep its layout.
 
-use super::{CreateTable, Element, ElementKind, IndexKind, splice};
+use super::{AttributeKind, Column, CreateTable, Element, ElementKind, IndexKind, splice};
 use crate::cursor::{ANY_SERVER, Sql};
 use shardline_lexer::{LexError, SqlMode, TokenKind, literal::unquote};
 use shardline_model::{
@@ -96,6 +96,28 @@ impl<'a> ShownTable<'a> {
     /// The definition of a column.
     pub fn column_line(&self, name: &str) -> Option<&'a str> {
         self.lines(|it| it.column().is_some_and(|column| column.name == name)).pop()
+    }
+
+    /// The columns whose expressions a server evaluates to fill this one, each with its line: itself, the virtual
+    /// columns that it reads, and those that it names in `DEFAULT(column)`.
+    pub fn evaluated_columns(&self, name: &str) -> Vec<(&Column, &'a str)> {
+        let (mut pending, mut others): (Vec<_>, Vec<_>) =
+            self.columns().partition(|it| it.name == name);
+        let mut evaluated = Vec::new();
+        while let Some(column) = pending.pop() {
+            let is_computed = column.expression().is_some() || column.has_default_expression();
+            let Some(text) = self.column_line(&column.name).filter(|_| is_computed) else {
+                continue;
+            };
+            evaluated.push((column, text));
+
+            pending.extend(others.extract_if(.., |other| {
+                let is_virtual = other.expression().is_some() && !other.has(&AttributeKind::Stored);
+                column.reads.contains(&other.name.to_lowercase())
+                    && (is_virtual || text.contains("default("))
+            }));
+        }
+        evaluated
     }
 
     /// The options and the partitioning.

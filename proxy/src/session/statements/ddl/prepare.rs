@@ -5,11 +5,11 @@ use super::{
     change::{SchemaChangeSpec, object},
     check_database, create_table, dry_run, existing, global_index, rename,
 };
-use crate::cluster::schema_change::unlogged_settings::with_defaults;
+use crate::cluster::schema_change::unlogged_settings::{with_defaults, with_substituted_engine};
 use crate::{
     cluster::{peers::PEER_USER, schema::full_name},
     error::{SqlError, failure::Failure},
-    session::{Session, pipeline::row_by_row::checks_foreign_keys},
+    session::{Session, pipeline::row_by_row::checks_foreign_keys, prepared_context::mode_names},
 };
 use shardline_ddl::key_changes::Widening;
 pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
@@ -72,7 +72,10 @@ pub(super) async fn prepared(
     catalog: &Catalog,
     ddl: &Ddl,
 ) -> Result<PreparedDdl, Failure> {
-    let sql = &with_defaults(&session.exec.state, session.exec.mode, &ddl.sql)[..];
+    let (state, mode) = (&session.exec.state, session.exec.mode);
+    let modes = mode_names(&session.exec, state.variable("sql_mode"));
+    let sql = with_substituted_engine(state, mode, &modes, &ddl.sql)?;
+    let sql = &with_defaults(state, mode, &sql)[..];
     let wanted = match &ddl.kind {
         DdlKind::CreateDatabase { name, if_not_exists } => {
             check_database(name)?;

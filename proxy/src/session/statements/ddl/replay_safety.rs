@@ -46,8 +46,9 @@ impl Alteration<'_> {
         exec: &mut Executor,
         wanted: &SchemaChangeSpec,
     ) -> Result<Option<&str>, Failure> {
-        if let Some(column) =
-            self.added_columns().find(|it| super::values::is_unsteady(&it.default))
+        if let Some(column) = self
+            .added_columns()
+            .find(|it| super::values::is_nondeterministic(self.changes.new.shown, it))
         {
             return Ok(Some(&column.name));
         }
@@ -85,15 +86,14 @@ impl Alteration<'_> {
         computed.chain(converted.map(|it| &*it.name)).collect()
     }
 
-    /// Whether a column has the operator, or a virtual column which it may read does.
+    /// Whether computing a column evaluates the operator.
     fn uses_operator(&self, name: &str, operator: &str) -> bool {
-        let shown = self.changes.new.shown;
-        shown
-            .columns()
-            .filter(|it| {
-                it.name == name || (it.expression().is_some() && !it.has(&AttributeKind::Stored))
-            })
-            .any(|it| shown.column_line(&it.name).is_some_and(|line| line.contains(operator)))
+        self.changes
+            .new
+            .shown
+            .evaluated_columns(name)
+            .iter()
+            .any(|(_, line)| line.contains(operator))
     }
 
     /// The columns whose values a rebuild computes.

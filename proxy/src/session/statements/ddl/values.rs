@@ -11,14 +11,15 @@ use crate::{
 };
 use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, Column, Table, TableKind},
     sql::quote_identifier,
 };
 use shardline_router::plan::TableName;
 use shardline_rowwise::old_values;
+use shardline_syntax::ddl::{self, AttributeKind, ShownTable};
 
 /// Expressions whose value differs between servers, as servers print them in column defaults.
-const UNSTEADY: &[&str] = &[
+const NONDETERMINISTIC: &[&str] = &[
     "uuid(",
     "uuid_short(",
     "uuid_v",
@@ -29,15 +30,23 @@ const UNSTEADY: &[&str] = &[
     "@@",
     "@`",
     "nextval(",
+    "lastval(",
+    "setval(",
     "user()",
+    "current_role()",
     "version()",
 ];
 
-/// Whether servers compute different values for a default.
-pub(super) fn is_unsteady(default: &Option<String>) -> bool {
-    default.as_ref().is_some_and(|text| {
-        !text.starts_with('\'') && UNSTEADY.iter().any(|call| text.contains(call))
-    })
+/// Whether servers would fill a new column with different values.
+pub(super) fn is_nondeterministic(table: &ShownTable<'_>, column: &Column) -> bool {
+    // Servers check a stored column's expressions themselves, but not the defaults that those name.
+    let differs = |(input, line): &(&ddl::Column, &str)| {
+        (!column.generated || input.has_default_expression())
+            && NONDETERMINISTIC.iter().any(|call| line.contains(call))
+    };
+    let is_stored = |it: &ddl::Column| it.name == column.name && it.has(&AttributeKind::Stored);
+    (!column.generated || table.columns().any(is_stored))
+        && table.evaluated_columns(&column.name).iter().any(differs)
 }
 
 /// The session's user variables that a table definition reads.
@@ -61,7 +70,7 @@ pub(super) async fn check_new_columns(
         changes.predecessor(&column.name).is_none()
             && match table.kind {
                 TableKind::Sharded(_) => after.auto_increment == Some(*place),
-                TableKind::Broadcast => is_unsteady(&column.default),
+                TableKind::Broadcast => is_nondeterministic(changes.new.shown, column),
                 TableKind::Single { .. } => false,
             }
     });
