@@ -16,6 +16,7 @@ use crate::{
     lexer::{Lexer, LiteralKind, LiteralSpan, SqlMode, TokenKind, literal::unquote},
     plan::{ListClauseUnit, RangeClauseUnit, Refusal, ShardingClause, TableName},
 };
+use data_encoding::HEXUPPER;
 use shardline_model::{key::Literal, sql::quote_standard_string};
 
 /// Maximum number of columns in a shard key.
@@ -24,6 +25,8 @@ pub const KEY_COLUMNS_MAX: usize = 16;
 pub const UNITS_MAX: usize = 4_096;
 /// Maximum number of values in one clause.
 pub const VALUES_MAX: usize = 65_536;
+/// An empty string in a rendered clause. In SQL it would be a name.
+const EMPTY: &str = "0x";
 
 /// Whether a sharding clause, rather than a table option, may start at the cursor.
 pub(crate) fn starts(cursor: &Cursor<'_, '_>) -> bool {
@@ -89,11 +92,23 @@ fn expect_words(cursor: &mut Cursor<'_, '_>, words: &str) -> Result<(), Refusal>
     if cursor.accept(words) { Ok(()) } else { Err(cursor.unexpected(words)) }
 }
 
+/// Parses an identifier, also in the hexadecimal form of [`render::name`].
+fn name(cursor: &mut Cursor<'_, '_>, wanted: &str) -> Result<String, Refusal> {
+    if let Some(name) = cursor.identifier() {
+        return Ok(name);
+    }
+    let digits = cursor.tokens.text(cursor.index).strip_prefix(b"0x");
+    let name = digits.and_then(|it| String::from_utf8(HEXUPPER.decode(it).ok()?).ok());
+    let name = name.ok_or_else(|| cursor.unexpected(wanted))?;
+    cursor.index += 1;
+    Ok(name)
+}
+
 fn columns(cursor: &mut Cursor<'_, '_>) -> Result<Vec<String>, Refusal> {
     expect(cursor, TokenKind::LeftParen, "( and the shard key columns")?;
     let mut columns = Vec::new();
     loop {
-        columns.push(cursor.identifier().ok_or_else(|| cursor.unexpected("a column name"))?);
+        columns.push(name(cursor, "a column name")?);
         if columns.len() > KEY_COLUMNS_MAX {
             return Err(too_many("shard key columns", KEY_COLUMNS_MAX));
         }
@@ -118,7 +133,11 @@ fn colocate(cursor: &mut Cursor<'_, '_>, database: &str) -> Result<Option<TableN
     }
     cursor.accept("WITH");
     let parenthesis = cursor.accept_kind(TokenKind::LeftParen);
-    let table = cursor.table(Some(database))?;
+    let mut table =
+        TableName { database: database.to_owned(), table: name(cursor, "a table name")? };
+    if cursor.accept_kind(TokenKind::Dot) {
+        table = TableName { database: table.table, table: name(cursor, "a table name")? };
+    }
     if parenthesis {
         expect(cursor, TokenKind::RightParen, ") after the table name")?;
     }
@@ -242,6 +261,12 @@ fn key(cursor: &mut Cursor<'_, '_>, columns: usize) -> Result<Vec<String>, Refus
 /// Parses a literal into a canonical form that does not depend on sql_mode: a number as written,
 /// `'text'` without backslashes, `_utf8mb4 0x..` for other text, or `0x..` for bytes.
 fn literal(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
+    let digits = cursor.index + usize::from(cursor.tokens.text(cursor.index) == b"_utf8mb4");
+    if cursor.tokens.text(digits) == EMPTY.as_bytes() {
+        let is_text = digits > cursor.index;
+        cursor.index = digits + 1;
+        return Ok(if is_text { "''" } else { EMPTY }.to_owned());
+    }
     let typed = cursor.accept_any(&["DATE", "TIMESTAMP", "TIME"]);
     if typed && cursor.kind() != Some(TokenKind::String) {
         return bare_temporal(cursor);
@@ -319,6 +344,9 @@ fn bare_temporal(cursor: &mut Cursor<'_, '_>) -> Result<String, Refusal> {
 
 /// Evaluates a canonical literal from a [`ShardingClause`].
 pub fn literal_value(text: &str) -> Option<Literal<'static>> {
+    if text == EMPTY {
+        return Some(Literal::Bytes(Vec::new().into()));
+    }
     let mode = SqlMode::default();
     let (negative, rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),

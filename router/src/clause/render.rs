@@ -75,7 +75,7 @@ fn render_with(clause: &ShardingClause, database: &str, literal: fn(&str) -> Str
 }
 
 fn shard_by(text: &mut String, method: &str, columns: &[String]) {
-    let columns: Vec<String> = columns.iter().map(|column| quote_identifier(column)).collect();
+    let columns: Vec<String> = columns.iter().map(|column| name(column)).collect();
     text.push_str(&format!("SHARD BY {method} ({})", columns.join(", ")));
 }
 
@@ -94,11 +94,21 @@ fn colocated(text: &mut String, table: Option<&TableName>, database: &str) {
     let Some(table) = table else { return };
     text.push_str(" COLOCATE (");
     if table.database != database && !table.database.is_empty() {
-        text.push_str(&quote_identifier(&table.database));
+        text.push_str(&name(&table.database));
         text.push('.');
     }
-    text.push_str(&quote_identifier(&table.table));
+    text.push_str(&name(&table.table));
     text.push(')');
+}
+
+/// Quotes a name. One that would end the enclosing comment, or begin another, is in hexadecimal.
+pub fn name(name: &str) -> String {
+    if name.contains("*/") || name.contains("/*") {
+        // The spaces keep it apart from a qualifier's period.
+        format!(" 0x{} ", hex(name.as_bytes()))
+    } else {
+        quote_identifier(name)
+    }
 }
 
 /// Renders a canonical literal without quotes: dates bare, other text in hexadecimal.

@@ -11,13 +11,15 @@ fn rendered_clauses_read_back() {
         "range(a, t) (values less than (-5, '2026-01-01 00:00:00') on s1) colocate x",
         "LIST (region) (VALUES IN ('N', 'it''s', 'a\\\\b') ON s1, VALUES IN (x'00FF') ON s2, DEFAULT ON s3)",
         "list(a,b) (values in ((1,'x'),(2,'y')) on s1)",
+        "list(a) (values in ('', x'', 'b') on s1)",
+        "hash(`a*/b`) colocate (`/*`.`*/`)",
         "broadcast",
         "single",
         "single on (s1)",
     ] {
         let clause = parse_alone(text.as_bytes(), SqlMode::default(), "db").unwrap();
         let rendered = render(&clause, "db");
-        assert!(!rendered.contains(['\'', '"']), "{rendered}");
+        assert!(!rendered.contains(['\'', '"', '*']), "{rendered}");
         for mode in ["", "ANSI_QUOTES,NO_BACKSLASH_ESCAPES"] {
             let mode = SqlMode::parse(mode).unwrap();
             assert_eq!(parse_alone(rendered.as_bytes(), mode, "db").unwrap(), clause, "{rendered}");

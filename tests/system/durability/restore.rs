@@ -206,6 +206,73 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_foreign_keys_with_overlong_names_are_copied() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let child = format!("d.{}", "x".repeat(60));
+        let create = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.p (id INT PRIMARY KEY)",
+            "CREATE TABLE d.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES d.p (id))",
+            &format!("RENAME TABLE d.c TO {child}"),
+        ];
+        sql::run(&mut cluster.connect().await?, &create).await?;
+        json(&cluster, &["shard", "add", "s2", "--local"]).await?;
+        let folder = shardline_tests::folder::Folder::new()?;
+        let archive = folder.path().join("archive");
+        let path = archive.display().to_string();
+        json(&cluster, &["backup", "archive", "set", "--to", &path]).await?;
+        super::super::restarted_history::wait_until_archived(&archive).await?;
+        let recovered = UpCluster::start(&["--archive", &path], None).await?;
+        let id = back_up(&cluster, &[]).await?;
+        json(&cluster, &["restore", "start", &id, "--overwrite", "--yes"]).await?;
+
+        for copy in [&recovered, &cluster] {
+            let orphan = format!("INSERT INTO {child} VALUES (1)");
+            ensure!(sql::error_of(&mut copy.connect().await?, &orphan).await? == 1452);
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sharding_clauses_and_the_order_of_keys_restore() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let by_list = "SHARD BY LIST (id) (VALUES IN ('') ON s2, DEFAULT ON s1)";
+        let create = [
+            "CREATE DATABASE d",
+            "USE d",
+            &format!("CREATE TABLE texts (id CHAR(3) PRIMARY KEY) {by_list}"),
+            &format!("CREATE TABLE bytes (id VARBINARY(3) PRIMARY KEY) {by_list}"),
+            "CREATE TABLE `a*/` (`/*b` INT PRIMARY KEY) SHARD BY HASH (`/*b`)",
+            "CREATE TABLE near (id INT PRIMARY KEY) SHARD BY HASH (id) COLOCATE (`a*/`)",
+            "CREATE TABLE outdated (id INT PRIMARY KEY) COMMENT 'shardline: hash(id)'",
+            "ALTER TABLE outdated SINGLE",
+            "CREATE TABLE u (id INT PRIMARY KEY, n INT UNIQUE, e ENUM('a') UNIQUE, v INT) SHARD BY HASH (id)",
+            "INSERT INTO u VALUES (1, 1, NULL, 0), (2, 2, 'a', 0)",
+        ];
+        sql::run(&mut client, &create).await?;
+        let mut definitions = Vec::new();
+        for table in sql::rows(&mut client, "SHOW TABLES").await?.concat() {
+            let show = format!("SHOW CREATE TABLE d.`{table}`");
+            definitions.push((sql::rows(&mut client, &show).await?, show));
+        }
+        let id = back_up(&cluster, &[]).await?;
+
+        // The first replaces the tables, and the second creates the database.
+        for _ in 0..2 {
+            json(&cluster, &["restore", "start", &id, "--overwrite", "--yes"]).await?;
+            for (expected, show) in &definitions {
+                assert_eq!(sql::rows(&mut client, show).await?, *expected);
+            }
+            let upsert = "INSERT INTO d.u VALUES (3, 1, 'a', 0) ON DUPLICATE KEY UPDATE v = 1";
+            sql::run(&mut client, &[upsert]).await?;
+            ensure!(sql::value(&mut client, "SELECT id FROM d.u WHERE v = 1").await? == "1");
+            sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_row_above_the_packet_limit_of_clients_restores() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1"], None).await?;
         let mut client = cluster.connect().await?;

@@ -6,6 +6,7 @@ use super::{
     manifest::{GlobalIndexEntry, TableEntry},
 };
 use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_router::clause::render;
 use shardline_syntax::ddl::{ElementKind, ShownTable};
 
 /// The names of a system-versioned table's period columns, unless it declares its own.
@@ -61,6 +62,16 @@ pub(super) fn global_indexes(table: &TableEntry) -> &[GlobalIndexEntry] {
     if is_sharded { &table.global_indexes } else { &[] }
 }
 
+/// Leaves a unique key to `CREATE TABLE` if that also creates a later one. The order of their creation
+/// decides which row an upsert updates.
+pub(super) fn keep_order_of_unique_keys(table: &mut TableEntry) {
+    let keys = table.definition().keys();
+    let is_deferred = |name: &String| table.global_indexes.iter().any(|it| it.name == *name);
+    let last = keys.iter().rposition(|key| key.is_unique && !is_deferred(&key.name));
+    let earlier = &keys[..last.unwrap_or(0)];
+    table.global_indexes.retain(|it| it.repeats || earlier.iter().all(|key| key.name != it.name));
+}
+
 /// Gives a table another distribution clause.
 pub(super) fn set_clause(table: &mut TableEntry, clause: &str) {
     table.create = match table.clause.replace(clause.to_owned()) {
@@ -76,8 +87,10 @@ pub(super) fn set_clause(table: &mut TableEntry, clause: &str) {
 /// The end of the clause of a table in `database` that is colocated with `with`.
 pub(super) fn colocation(database: &str, with: &TableEntry) -> String {
     match with.database == database {
-        true => format!(" COLOCATE ({})", quote_identifier(&with.name)),
-        false => format!(" COLOCATE ({})", quote_qualified(&with.database, &with.name)),
+        true => format!(" COLOCATE ({})", render::name(&with.name)),
+        false => {
+            format!(" COLOCATE ({}.{})", render::name(&with.database), render::name(&with.name))
+        }
     }
 }
 

@@ -8,13 +8,16 @@ use shardline_model::{
     swap::Constraint,
 };
 use shardline_syntax::ddl::ShownTable;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// MySQL's ER_FK_INCOMPATIBLE_COLUMNS, which it also gives for the parent.
 const INCOMPATIBLE: &str = "ERROR 3780 ";
+/// ER_TOO_LONG_IDENT. MariaDB's RENAME TABLE derives names that no statement can give.
+const LONG_NAME: &str = "ERROR 1059 ";
 
-/// Whether a server rejected a foreign key that does not fit its parent.
+/// Whether a server rejected a foreign key that does not fit its parent, or its name.
 pub(super) fn is_malformed(error: &OperationError) -> bool {
-    ["(errno: 150", "Failed to add the foreign key", INCOMPATIBLE]
+    ["(errno: 150", "Failed to add the foreign key", INCOMPATIBLE, LONG_NAME]
         .iter()
         .any(|it| error.message.contains(it))
 }
@@ -46,6 +49,13 @@ pub(super) async fn add(
         added => return added.map(|()| notes),
     }
     for key in constraints {
+        let shortened = with_short_name(key);
+        notes.extend(
+            shortened
+                .iter()
+                .map(|it| format!("{table} has a foreign key under a shorter name: {it}")),
+        );
+        let key = shortened.as_deref().unwrap_or(key);
         match session.run(&alter(&[key])).await {
             Err(error) if is_malformed(&error) => notes.push(omission(table, key)),
             Err(error) if violated_check(&error.message).is_some() => {
@@ -55,6 +65,14 @@ pub(super) async fn add(
         }
     }
     Ok(notes)
+}
+
+/// Returns the line of a foreign key with a valid name, if its own is too long.
+fn with_short_name(line: &str) -> Option<String> {
+    let name = ShownTable::parse(&format!("({line})")).overlong_foreign_keys().pop()?;
+    let start = String::from_iter(name.chars().take(40));
+    let short = format!("{start}_{:016x}", xxh3_64(name.as_bytes()));
+    Some(line.replacen(&quote_identifier(&name), &quote_identifier(&short), 1))
 }
 
 fn omission(table: &str, key: &str) -> String {

@@ -7,8 +7,8 @@ use super::{
     compare::compare,
     counters,
     create_table::{
-        adapt_create_table, colocation, declare_period, global_indexes, omit_unsupported_defaults,
-        set_clause, shorten_damaged_defaults,
+        adapt_create_table, colocation, declare_period, global_indexes, keep_order_of_unique_keys,
+        omit_unsupported_defaults, set_clause, shorten_damaged_defaults,
     },
     definitions, foreign_keys,
     load::{Loader, TableLoad},
@@ -39,8 +39,8 @@ use std::sync::{Arc, atomic::Ordering};
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
 
-/// Marks the message of a statement that a proxy does not support.
-const REFUSED: &str = "ERROR 1235 ";
+/// Mark the message of a sharding clause that a proxy does not support, or cannot parse.
+const REFUSED: [&str; 2] = ["ERROR 1235 ", "ERROR 1064 "];
 
 /// Marks the message of an error in SQLSTATE class 22, as from an expression.
 const DATA_EXCEPTION: &str = " (22";
@@ -170,6 +170,11 @@ async fn load_tables(
     let (catalog, mut alters) = (target.catalog().await?, Vec::new());
     for entry in &mut entries {
         let rule = catalog.rule_for(&entry.database, &entry.name).map(|rule| &rule.clause);
+        if entry.clause.is_none() && rule.is_none() {
+            // Its COMMENT may have an outdated clause.
+            set_clause(entry, SINGLE);
+        }
+        keep_order_of_unique_keys(entry);
         if entry.clause.as_ref().or(rule).is_some_and(|clause| !clause.starts_with(SINGLE)) {
             alters.extend(declare_period(entry));
         }
@@ -365,8 +370,8 @@ async fn define(
         if failed.len() == before {
             let (table, original, error) = &mut failed[0];
             // ALTER TABLE can lead to a sharding that CREATE TABLE refuses, as with a narrowed key.
-            let is_misplaced =
-                error.message.contains(REFUSED) || !has_own_placement(original, manifest);
+            let is_misplaced = REFUSED.iter().any(|it| error.message.contains(it))
+                || !has_own_placement(original, manifest);
             let dropped = foreign_keys::drop_incompatible(
                 &mut session,
                 target,

@@ -131,7 +131,9 @@ impl Schema {
                 create = shown.without(|it| shown.line(it) == key.line);
             }
             statements.push(format!("USE {}", quote_identifier(&table.database)));
+            let (create, rename) = ShownTable::parse(&create).defer_long_name(&table.name);
             statements.extend(with_required_mode(create, family));
+            statements.extend(rename);
         }
         statements.extend(deferred.iter().flat_map(|key| key.statements()));
         statements

@@ -108,7 +108,11 @@ pub(crate) async fn copy_table(
         create = source.texts(&show).await?.concat().pop().unwrap_or(create);
     }
     target.run(&format!("USE {}", quote_identifier(database))).await?;
-    target.run(&create).await.map(|()| table.comparable_definition())
+    let (create, rename) = ShownTable::parse(&create).defer_long_name(name);
+    for sql in [create].into_iter().chain(rename) {
+        target.run(&sql).await?;
+    }
+    Ok(table.comparable_definition())
 }
 
 /// Copies a database and its tables, and returns the names of those created or dropped.

@@ -1,9 +1,12 @@
-//! The parts of a table's definition that can reject the table's own rows when they are loaded again.
+//! The parts of a table's definition that can keep it, or its own rows, from being loaded again.
 
 use super::{AttributeKind, Element, ElementKind, IndexKind, ShownTable};
 use crate::cursor::Sql;
 use shardline_lexer::{SqlMode, TokenKind};
 use shardline_model::sql::quote_identifier;
+
+const NAME_CHARS_MAX: usize = 64;
+const SHORT_NAME: &str = "_shardline_new";
 
 /// An enforced `CHECK` constraint whose result depends on the session's time zone.
 #[derive(Debug)]
@@ -54,6 +57,28 @@ impl<'a> ShownTable<'a> {
             drop,
             add,
         })
+    }
+
+    /// The names of foreign keys that no statement can give. MariaDB's `RENAME TABLE` derives them.
+    pub fn overlong_foreign_keys(&self) -> Vec<String> {
+        let keys = self.elements.iter().filter_map(Element::foreign_key);
+        keys.map(|it| it.name.clone()).filter(|it| it.chars().count() > NAME_CHARS_MAX).collect()
+    }
+
+    /// If there are such keys, returns the definition under a short name, and the statement that renames
+    /// it to `table` in the current database.
+    pub fn defer_long_name(&self, table: &str) -> (String, Option<String>) {
+        if self.overlong_foreign_keys().is_empty() {
+            return (self.text.to_owned(), None);
+        }
+        let mut create = self.with_replaced(|it| {
+            let name = &it.foreign_key()?.name;
+            let number = name.strip_prefix(table)?.strip_prefix("_ibfk_")?;
+            let short = quote_identifier(&format!("{SHORT_NAME}_ibfk_{number}"));
+            Some(self.line(it).replacen(&quote_identifier(name), &short, 1))
+        });
+        create.replace_range(self.name.span.clone(), SHORT_NAME);
+        (create, Some(format!("RENAME TABLE {SHORT_NAME} TO {}", quote_identifier(table))))
     }
 
     /// Splits off the full-text indexes of a table that declares `FTS_DOC_ID`, because InnoDB then
