@@ -83,6 +83,13 @@ impl GtidHistory {
         self.last.range((domain, 0)..=(domain, u32::MAX)).map(|(_, number)| *number).max()
     }
 
+    /// By how many sequence numbers it is ahead of `other`, summed over MariaDB's domains.
+    pub(crate) fn count_after(&self, other: &GtidHistory) -> u64 {
+        let ahead =
+            |it: MariadbGtid| it.sequence.saturating_sub(other.last_number(it.domain).unwrap_or(0));
+        self.position().map(ahead).fold(0, u64::saturating_add)
+    }
+
     /// The last MariaDB GTID of each domain.
     pub(crate) fn position(&self) -> impl Iterator<Item = MariadbGtid> {
         let mut all = Vec::from_iter(self.last.iter());

@@ -13,6 +13,7 @@ pub mod probe;
 pub mod record;
 
 mod accepted_tables;
+mod binlog_coverage;
 mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
@@ -46,6 +47,7 @@ pub mod data_marks;
 mod expiry;
 mod failover;
 pub mod forced;
+mod outdated_binlog;
 mod outdated_tables;
 pub mod provision;
 mod readable;

@@ -23,7 +23,15 @@ pub(super) struct LogTail {
     pub(super) start: Option<Position>,
     /// Those whose last event is in the log.
     pub(super) complete: GtidHistory,
+    /// Whether transactions are missing between two of its files.
+    pub(super) has_hole: bool,
+    /// The position up to which all are applied, whatever the history says.
+    pub(super) passed: GtidHistory,
     open: Option<OpenTransaction>,
+    /// The file of the last event, unless that was a rotation.
+    unclosed_file: Option<String>,
+    /// Whether a file has ended without a rotation since the last transaction began.
+    follows_torn_file: bool,
 }
 
 #[derive(Debug)]
@@ -42,8 +50,17 @@ impl LogTail {
     /// Processes a row of `SHOW ... EVENTS`.
     fn push(&mut self, event: &[String], known: &GtidHistory) {
         let [file, offset, kind, _, _, info] = event else { return };
+        self.follows_torn_file |= self.unclosed_file.as_ref().is_some_and(|it| it != file);
+        self.unclosed_file = (kind != "Rotate").then(|| file.clone());
         if kind == "Gtid" {
-            let gtid = gtid_of(info).filter(|gtid| !known.contains(gtid));
+            let gtid =
+                gtid_of(info).filter(|it| !known.contains(it) && it.count_after(&self.passed) > 0);
+            if std::mem::take(&mut self.follows_torn_file)
+                && let Some(gtid) = &gtid
+            {
+                let before = known.clone().with(&self.passed).with(&self.complete);
+                self.has_hole |= gtid.count_after(&before) > 1;
+            }
             let is_standalone = info.starts_with("GTID");
             self.open = gtid.map(|gtid| OpenTransaction { gtid, is_standalone });
             if self.open.is_some() && self.start.is_none() {
@@ -66,13 +83,18 @@ impl LogTail {
 }
 
 impl Member {
-    /// Finds the transactions in the relay log that `applied` lacks.
+    /// Finds the transactions in the relay log that `applied` lacks, and that the SQL thread has not passed.
     pub(super) async fn relay_log_tail(
         &mut self,
         applied: &GtidHistory,
     ) -> Result<LogTail, MemberError> {
-        let first = self.value("SHOW RELAYLOG EVENTS LIMIT 1").await?;
-        self.scan("RELAYLOG", first, applied).await
+        let tail = LogTail { passed: self.applier_position().await?, ..LogTail::default() };
+        let first = self.first_relay_log().await?;
+        self.scan("RELAYLOG", first, applied, tail).await
+    }
+
+    pub(super) async fn first_relay_log(&mut self) -> Result<Option<String>, MemberError> {
+        self.value("SHOW RELAYLOG EVENTS LIMIT 1").await
     }
 
     /// Finds the first transaction in the binary log that `known` lacks; `None` if it was purged.
@@ -90,7 +112,10 @@ impl Member {
                 _ => None,
             });
             if before.is_some_and(|before| known.contains(&before)) {
-                return Ok(self.scan("BINLOG", Some(file.clone()), known).await?.start);
+                return Ok(self
+                    .scan("BINLOG", Some(file.clone()), known, LogTail::default())
+                    .await?
+                    .start);
             }
         }
         Ok(None)
@@ -102,8 +127,8 @@ impl Member {
         log: &str,
         first: Option<String>,
         known: &GtidHistory,
+        mut tail: LogTail,
     ) -> Result<LogTail, MemberError> {
-        let mut tail = LogTail::default();
         if let Some(file) = first {
             let visit = |event: &[String]| {
                 tail.push(event, known);
@@ -155,6 +180,26 @@ fn next_file(file: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hole_needs_a_torn_file_and_a_missing_number() {
+        for (last, next, expected) in [("Xid", 9, true), ("Xid", 8, false), ("Rotate", 9, false)] {
+            let mut tail = LogTail::default();
+            let next = format!("BEGIN GTID 0-1-{next}");
+            for (file, kind, info) in [
+                ("r.1", "Gtid", "BEGIN GTID 0-1-7"),
+                ("r.1", "Xid", ""),
+                ("r.1", last, ""),
+                ("r.2", "Gtid", &next),
+            ] {
+                tail.push(
+                    &[file, "4", kind, "1", "0", info].map(str::to_owned),
+                    &GtidHistory::default(),
+                );
+            }
+            assert_eq!(tail.has_hole, expected, "{last}, then {next}");
+        }
+    }
 
     #[test]
     fn tail_skips_applied_and_partial_transactions() {

@@ -307,55 +307,6 @@ impl Member {
         let value = |name: &str| row.as_ref()?.get(&*self.dialect.translate(name));
         Ok(names.map(|name| text(value(name))))
     }
-
-    /// Whether a branch was prepared before this server was seeded, so that only the binlogs of other
-    /// servers have its changes.
-    ///
-    /// # Errors
-    /// A query fails.
-    pub async fn may_lack_undo_data(&mut self) -> Result<bool, MemberError> {
-        let table = |database: &str, name: &str| {
-            format!(
-                "information_schema.tables WHERE table_schema = '{database}' AND table_name = '{name}'"
-            )
-        };
-        let branches = table("_shardline", "branch");
-        if !self.is_busy(&format!("SELECT 1 FROM {branches}")).await?
-            || self.has_whole_log().await?
-        {
-            return Ok(false);
-        }
-        let has_clones = format!("SELECT 1 FROM {}", table("performance_schema", "clone_status"));
-        let mut seeded = format!("create_time + INTERVAL 1 SECOND FROM {branches}");
-        if self.is_busy(&has_clones).await? {
-            // A server with the plugin need not be a clone.
-            seeded = format!(
-                "IFNULL(MAX(end_time), (SELECT {seeded})) FROM performance_schema.clone_status"
-            );
-        }
-        let older = format!(
-            "SELECT 1 FROM _shardline.branch WHERE state = 1 \
-             AND prepared_at < CONVERT_TZ((SELECT {seeded}), @@time_zone, '+00:00') LIMIT 1"
-        );
-        self.is_busy(&older).await
-    }
-
-    /// Whether the binlog goes back to the server's first transaction, so that an empty server can
-    /// replicate from it.
-    ///
-    /// # Errors
-    /// A query fails.
-    pub async fn has_whole_log(&mut self) -> Result<bool, MemberError> {
-        self.connect().await?;
-        if self.dialect == Dialect::Mysql {
-            let gone = self.value("SELECT @@global.gtid_purged").await?;
-            return Ok(gone.is_none_or(|gone| gone.is_empty()));
-        }
-        // SHOW BINARY LOGS would hang while commits wait for an acknowledgement.
-        let start = "SELECT BINLOG_GTID_POS(\
-             CONCAT(SUBSTRING_INDEX(@@log_bin_basename, '/', -1), '.000001'), 4)";
-        Ok(self.value(start).await?.is_some_and(|before| before.is_empty()))
-    }
 }
 
 /// Both terms come from the statement's start time, so the difference never varies.

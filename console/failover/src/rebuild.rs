@@ -208,7 +208,7 @@ impl Rebuild {
         let replays_log = self.local.is_some()
             && !self.is_repeated
             && !shardline_model::replay::is_forbidden(&supervisor.catalog())
-            && supervisor.member(&shard.primary).has_whole_log().await?;
+            && supervisor.member(&shard.primary).can_seed_from_log().await?;
         if !replays_log && replica.dialect == Dialect::Mysql {
             self.check_clone(&mut replica).await?;
         }

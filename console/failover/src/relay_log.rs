@@ -4,19 +4,25 @@
 use crate::{
     claim::Claim,
     gtid::GtidHistory,
+    log_events::FIRST_EVENT,
     member::{Member, MemberError},
     probe::ServerStatus,
 };
 use shardline_admin::dialect::Dialect;
-use shardline_binlog::Position;
+use shardline_binlog::{Position, gtid::MariadbGtid};
 use shardline_model::sql::quote_string;
+use std::ops::ControlFlow;
 
 /// A statement that is logged, and changes no data.
 pub(super) const EMPTY_TRANSACTION: &str = "FLUSH QUERY CACHE";
+const HOLE: &str = "transactions are missing in the middle of its relay log";
 
 /// Whether a replica cannot open its relay log or its replication metadata, as after a power cut.
 pub(super) fn has_damaged_files(error: &MemberError) -> bool {
-    [1201, 1380, 1871, 1872].iter().any(|number| error.reason.contains(&format!("ERROR {number} ")))
+    error.reason == HOLE
+        || [1201, 1380, 1871, 1872]
+            .iter()
+            .any(|number| error.reason.contains(&format!("ERROR {number} ")))
 }
 
 impl Member {
@@ -31,7 +37,14 @@ impl Member {
         if self.dialect == Dialect::Mysql || !status.has_unread_relay_log() {
             return Ok(status.received());
         }
-        Ok(status.received().with(&self.relay_log_tail(&status.history).await?.complete))
+        let tail = self.relay_log_tail(&status.history).await?;
+        Ok(status.received().with(&tail.passed).with(&tail.complete))
+    }
+
+    /// A MariaDB replica commits this position with its rows, so it outlasts a lost binary log.
+    pub(super) async fn applier_position(&mut self) -> Result<GtidHistory, MemberError> {
+        let text = self.value("SELECT @@gtid_slave_pos").await?.unwrap_or_default();
+        GtidHistory::parse(&text).ok_or_else(|| self.error("cannot parse gtid_slave_pos"))
     }
 
     /// The position of a MariaDB replica's SQL thread, which counts empty transactions too.
@@ -57,6 +70,12 @@ impl Claim {
         if is_applying && !must_replay {
             return Ok(());
         }
+        if self.dialect == Dialect::Mysql
+            && status.has_unread_relay_log()
+            && !status.has_applied_all()
+        {
+            self.check_no_hole(status.history.clone()).await?;
+        }
         // After a restart, the SQL thread's own commits would wait for a replica.
         self.step_down().await?;
         self.configure_applier().await?;
@@ -66,6 +85,27 @@ impl Claim {
             Dialect::Mariadb | Dialect::Mysql => {}
         }
         self.execute_translated("START SLAVE SQL_THREAD").await
+    }
+
+    /// MySQL would apply the transactions after a hole first, and fetch the missing ones later. Each file
+    /// begins with the GTIDs that the earlier ones should have.
+    async fn check_no_hole(&mut self, mut seen: GtidHistory) -> Result<(), MemberError> {
+        let [file, _] = self.columns(["Relay_Log_File", "Relay_Log_Pos"]).await?;
+        let mut has_hole = false;
+        let visit = |event: &[String]| {
+            let [_, _, kind, _, _, info] = event else { return ControlFlow::Continue(()) };
+            if kind == "Previous_gtids" {
+                has_hole |=
+                    GtidHistory::parse(info).is_some_and(|earlier| !seen.contains(&earlier));
+            } else if kind.starts_with("Gtid")
+                && let Some(gtid) = info.split('\'').nth(1).and_then(GtidHistory::parse)
+            {
+                seen = std::mem::take(&mut seen).with(&gtid);
+            }
+            ControlFlow::Continue(())
+        };
+        self.visit_events("RELAYLOG", Position { file, offset: FIRST_EVENT }, visit).await?;
+        if has_hole { Err(self.error(HOLE)) } else { Ok(()) }
     }
 
     /// MySQL keeps the relay log of a stopped replica only if the change names a position in it.
@@ -103,14 +143,18 @@ impl Claim {
         if !is_done(&status) {
             return Ok(());
         }
-        for (domain, server, number) in unlogged {
-            let gtid = format!("gtid_domain_id = {domain}, server_id = {server}");
-            self.execute(&format!("SET SESSION {gtid}, gtid_seq_no = {number}")).await?;
-            let logged = self.execute(EMPTY_TRANSACTION).await;
-            self.execute("SET SESSION gtid_domain_id = DEFAULT, server_id = DEFAULT").await?;
-            logged?;
+        for (domain, server, sequence) in unlogged {
+            self.log_gtid(MariadbGtid { domain, server, sequence }).await?;
         }
         Ok(())
+    }
+
+    async fn log_gtid(&mut self, gtid: MariadbGtid) -> Result<(), MemberError> {
+        let origin = format!("gtid_domain_id = {}, server_id = {}", gtid.domain, gtid.server);
+        self.execute(&format!("SET SESSION {origin}, gtid_seq_no = {}", gtid.sequence)).await?;
+        let logged = self.execute(EMPTY_TRANSACTION).await;
+        self.execute("SET SESSION gtid_domain_id = DEFAULT, server_id = DEFAULT").await?;
+        logged
     }
 
     /// Applies the relay log's complete transactions by file position, then returns to GTIDs.
@@ -118,6 +162,17 @@ impl Claim {
         self.execute("STOP SLAVE").await?;
         let applied = self.status().await?.history;
         let tail = self.relay_log_tail(&applied).await?;
+        if tail.has_hole {
+            return Err(self.error(HOLE));
+        }
+
+        // Replication resumes at the binary log's position, and must apply nothing twice.
+        for gtid in tail.passed.position() {
+            if applied.last_number(gtid.domain) < Some(gtid.sequence) {
+                self.log_gtid(gtid).await?;
+            }
+        }
+
         if let Some(Position { file, offset }) = tail.start.filter(|_| !tail.complete.is_empty()) {
             let file = quote_string(&file);
             self.execute(&format!(

@@ -1,24 +1,28 @@
 //! Checks that a restarted server's tables have what its GTIDs claim, before it gets a role.
 
 use crate::{
-    Supervisor, data_marks,
+    Supervisor, SupervisorRole, data_marks,
     gtid::GtidHistory,
     member::Member,
+    outdated_binlog,
     probe::{ProbeOutcome, ServerStatus, ShardProbe},
     record::{GroupRecord, PrimaryState},
 };
 use futures_util::future::join_all;
 use shardline_admin::server::place;
-use shardline_model::catalog::{Catalog, Shard};
+use shardline_model::{
+    catalog::{Catalog, Shard},
+    supervision::NoteKind,
+};
 use std::{sync::Arc, time::Duration};
 
 impl GroupRecord {
-    /// Whether a known server has restarted since this record, and seems intact by its GTIDs.
+    /// Whether a known server has restarted since this record, on the same data directory.
     fn needs_restart_check(&self, name: &str, status: &ServerStatus) -> bool {
         self.servers.get(name).is_some_and(|known| {
             known.instance.identity.is_some()
                 && known.instance.started_unix_s != status.instance.started_unix_s
-                && known.shortfall(status).is_none()
+                && !known.has_other_identity(status)
         })
     }
 
@@ -58,7 +62,16 @@ impl Supervisor {
         let mut record = stored.clone();
         for (loss, seen, status) in join_all(checks).await {
             match loss {
-                Ok(Some(reason)) => record.note_outdated_tables(&seen.place(), &status, reason),
+                Ok(Some(reason)) => {
+                    if seen.address != shard.primary && self.part() == SupervisorRole::Leader {
+                        let text = format!(
+                            "replica {} is promoted only by shard switchover --force --to: {reason}",
+                            seen.place()
+                        );
+                        self.note(shard, NoteKind::Seen, &text).await;
+                    }
+                    record.note_outdated_tables(&seen.place(), &status, reason);
+                }
                 Ok(None) => {}
                 Err(reason) => seen.answer = ProbeOutcome::Strange(reason),
             }
@@ -75,6 +88,17 @@ impl Supervisor {
         status: &ServerStatus,
         wait: Duration,
     ) -> Result<Option<String>, String> {
+        if status.replication.is_some()
+            && outdated_binlog::is_behind(member).await.map_err(|it| it.reason)?
+        {
+            return Ok(Some("its binary log is older than its tables".to_owned()));
+        }
+        let known = GroupRecord::stored(catalog, shard.id);
+        if known.server(&place(&member.address)).shortfall(status).is_some() {
+            // Its GTIDs show the loss.
+            return Ok(None);
+        }
+
         if data_marks::is_behind(catalog, shard.id, member, status).await.map_err(|it| it.reason)? {
             return Ok(Some("its tables are older than its binary log".to_owned()));
         }

@@ -19,6 +19,8 @@ pub(super) struct RestartWatch {
     /// Whether the last probe showed a restart, whose skips may not have been complete.
     was_restarted: bool,
     is_search_due: bool,
+    /// Whether a `RESET` has begun since the log last grew. It may take several probes.
+    is_reset_pending: bool,
 }
 
 impl RestartWatch {
@@ -36,14 +38,17 @@ impl RestartWatch {
         let last = self.last.as_ref().and_then(|it| it.trace.as_ref());
         last.zip(status.trace.as_ref()).is_some_and(|(last, now)| {
             let is_shorter = (&now.end.file, now.end.offset) < (&last.end.file, last.end.offset);
-            now.resets > last.resets && is_shorter
+            (self.is_reset_pending || now.resets > last.resets) && is_shorter
         })
     }
 
     /// Processes a probe, and returns where to search, if anywhere.
     pub(super) fn observe(&mut self, status: &ServerStatus) -> Option<Checkpoint> {
-        status.trace.as_ref()?;
+        let now = status.trace.as_ref()?;
         let last = self.last.replace(status.clone())?;
+        self.is_reset_pending = last.trace.as_ref().is_some_and(|last| {
+            now.resets > last.resets || (self.is_reset_pending && now.end == last.end)
+        });
         // The position of a stopped replica can be set.
         let is_applying = status.replication.as_ref().is_some_and(|it| it.applying);
         let is_restarted = last.restarts != status.restarts || !is_applying;
@@ -79,6 +84,21 @@ impl RestartWatch {
 mod tests {
     use super::*;
     use crate::probe::{ApplierTrace, Replication};
+
+    #[test]
+    fn a_reset_is_found_if_the_log_shrinks_some_probes_later() {
+        let status = |resets: u64, offset: u64| {
+            let end = Position { file: "binlog.000001".to_owned(), offset };
+            ServerStatus { trace: Some(ApplierTrace { resets, end }), ..ServerStatus::default() }
+        };
+        for (offset, expected) in [(900, true), (950, false)] {
+            let mut watch = RestartWatch::default();
+            for probe in [status(0, 900), status(1, 900), status(1, offset)] {
+                watch.observe(&probe);
+            }
+            assert_eq!(watch.is_log_reset(&status(1, 400)), expected);
+        }
+    }
 
     #[test]
     fn a_restart_is_searched_from_before_it_until_a_search_succeeds() {

@@ -36,6 +36,7 @@ mod metadata;
 mod metadata_images;
 mod missed_schema_changes;
 mod nontransactional;
+mod outdated_binlog;
 mod outdated_tables;
 mod overwrites;
 mod partial_drops;

@@ -270,8 +270,8 @@ impl Topology {
             let is_local = self.local.get().is_some_and(|it| it.runs(address));
             if reuses_id
                 || shardline_model::replay::is_forbidden(&self.control.catalog())
-                || !primary.has_whole_log().await?
                 || (!is_local && needs_copy(&mut primary, &mut replica).await?)
+                || !primary.can_seed_from_log().await?
             {
                 let target = self.claim(shard, address).await?;
                 provision(&shard.primary, target, &self.control.catalog()).await?;
