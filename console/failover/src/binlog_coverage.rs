@@ -21,6 +21,9 @@ use shardline_mysql::{
 };
 
 const FIRST_FILE: &str = "CONCAT(SUBSTRING_INDEX(@@log_bin_basename, '/', -1), '.000001')";
+/// When the first proxy set the shard up.
+const SHARD_CREATED: &str = "SELECT UNIX_TIMESTAMP(create_time) DIV 1 FROM information_schema.tables \
+     WHERE table_schema = '_shardline' AND table_name = 'incarnation'";
 
 impl Member {
     /// Whether a branch was prepared before this server was seeded, so that only the binlogs of other
@@ -89,7 +92,10 @@ impl Member {
 async fn is_contiguous(server: &Endpoint, file: String) -> Result<bool, Error> {
     let flags = DumpFlags { non_blocking: true, ..DumpFlags::default() };
     let from = Position { file, offset: FIRST_EVENT };
-    let mut stream = BinlogStream::open(Connection::open(server).await?, flags, &from).await?;
+    let mut connection = Connection::open(server).await?;
+    let created = connection.one(SHARD_CREATED).await?.text(0);
+    let mut created_unix_s = created.and_then(|it| it.parse::<u32>().ok());
+    let mut stream = BinlogStream::open(connection, flags, &from).await?;
     let mut decoder = Decoder::new(Checksum::Crc32);
     let mut seen = ExecutedGtids::default();
     while let Some(event) = stream.next().await? {
@@ -102,19 +108,24 @@ async fn is_contiguous(server: &Endpoint, file: String) -> Result<bool, Error> {
             }
             seen.reach(gtid);
         }
-        let has_earlier = match decoder.decode(event).map(|it| it.body) {
-            Ok(EventBody::MariadbGtidList(list)) => {
+        // A replica stops at a damaged event.
+        let Ok(event) = decoder.decode(event) else { continue };
+        let has_earlier = match event.body {
+            // A primary's own numbers begin at 1 again, so only its age reveals a new log.
+            EventBody::MariadbGtid(_) | EventBody::MysqlGtid(_) => {
+                created_unix_s.take().is_none_or(|it| event.header.timestamp <= it)
+            }
+            EventBody::MariadbGtidList(list) => {
                 seen.has(&ExecutedGtids::Mariadb(list.into_iter().collect()))
             }
-            Ok(EventBody::PreviousGtids(set)) => {
+            EventBody::PreviousGtids(set) => {
                 GtidSet::decode(set).is_ok_and(|it| seen.has(&ExecutedGtids::Mysql(it)))
             }
-            // A replica stops at a damaged event.
             _ => true,
         };
         if !has_earlier {
             return Ok(false);
         }
     }
-    Ok(true)
+    Ok(created_unix_s.is_none())
 }

@@ -23,15 +23,16 @@ pub(super) struct LogTail {
     pub(super) start: Option<Position>,
     /// Those whose last event is in the log.
     pub(super) complete: GtidHistory,
-    /// Whether transactions are missing between two of its files.
+    /// Whether transactions are missing before its first file, or between two.
     pub(super) has_hole: bool,
     /// The position up to which all are applied, whatever the history says.
     pub(super) passed: GtidHistory,
     open: Option<OpenTransaction>,
     /// The file of the last event, unless that was a rotation.
     unclosed_file: Option<String>,
-    /// Whether a file has ended without a rotation since the last transaction began.
-    follows_torn_file: bool,
+    /// Whether a transaction was seen, and no file has ended without a rotation since. A missing
+    /// sequence number is then missing in the source's log too.
+    is_unbroken: bool,
 }
 
 #[derive(Debug)]
@@ -50,12 +51,12 @@ impl LogTail {
     /// Processes a row of `SHOW ... EVENTS`.
     fn push(&mut self, event: &[String], known: &GtidHistory) {
         let [file, offset, kind, _, _, info] = event else { return };
-        self.follows_torn_file |= self.unclosed_file.as_ref().is_some_and(|it| it != file);
+        self.is_unbroken &= self.unclosed_file.as_ref().is_none_or(|it| it == file);
         self.unclosed_file = (kind != "Rotate").then(|| file.clone());
         if kind == "Gtid" {
             let gtid =
                 gtid_of(info).filter(|it| !known.contains(it) && it.count_after(&self.passed) > 0);
-            if std::mem::take(&mut self.follows_torn_file)
+            if !std::mem::replace(&mut self.is_unbroken, true)
                 && let Some(gtid) = &gtid
             {
                 let before = known.clone().with(&self.passed).with(&self.complete);
@@ -182,8 +183,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hole_needs_a_torn_file_and_a_missing_number() {
-        for (last, next, expected) in [("Xid", 9, true), ("Xid", 8, false), ("Rotate", 9, false)] {
+    fn a_missing_number_is_a_hole_at_the_start_or_after_a_torn_file() {
+        for (applied, last, next, expected) in [
+            (6, "Xid", 9, true),
+            (6, "Xid", 8, false),
+            (6, "Rotate", 9, false),
+            (5, "Rotate", 8, true),
+        ] {
+            let applied = GtidHistory::parse(&format!("0-1-{applied}")).expect("a history");
             let mut tail = LogTail::default();
             let next = format!("BEGIN GTID 0-1-{next}");
             for (file, kind, info) in [
@@ -192,10 +199,7 @@ mod tests {
                 ("r.1", last, ""),
                 ("r.2", "Gtid", &next),
             ] {
-                tail.push(
-                    &[file, "4", kind, "1", "0", info].map(str::to_owned),
-                    &GtidHistory::default(),
-                );
+                tail.push(&[file, "4", kind, "1", "0", info].map(str::to_owned), &applied);
             }
             assert_eq!(tail.has_hole, expected, "{last}, then {next}");
         }

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 
 /// A statement that is logged, and changes no data.
 pub(super) const EMPTY_TRANSACTION: &str = "FLUSH QUERY CACHE";
-const HOLE: &str = "transactions are missing in the middle of its relay log";
+const HOLE: &str = "its relay log lacks transactions that precede the ones it has";
 
 /// Whether a replica cannot open its relay log or its replication metadata, as after a power cut.
 pub(super) fn has_damaged_files(error: &MemberError) -> bool {

@@ -142,6 +142,23 @@ mod slow {
             .await?;
             ensure!(!member.can_seed_from_log().await?);
         }
+
+        // Times are in whole seconds.
+        let setup = [
+            "CREATE DATABASE _shardline",
+            "CREATE TABLE _shardline.incarnation (id INT)",
+            "DO SLEEP(1.1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let reset = [
+            if is_mysql() { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" },
+            "CREATE DATABASE f",
+        ];
+        wait::until("no reader has the log", HANG, async || {
+            sql::run(&mut server.connect().await?, &reset).await
+        })
+        .await?;
+        ensure!(!member.can_seed_from_log().await?);
         Ok(())
     }
 
