@@ -8,14 +8,22 @@ use shardline_router::{
     lexer::SqlMode,
     procedure::{self, Procedure},
 };
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
 /// The cache of compiled procedures, keyed by source.
 #[derive(Default)]
 pub(crate) struct ProcedureCache {
     known: Mutex<HashMap<Source, Arc<Procedure>>>,
-    /// The conversion functions created so far, each with the newest shard at that time.
-    pub(crate) converting: Mutex<HashMap<String, Option<ShardId>>>,
+    /// The last attempt to create each conversion function.
+    pub(crate) converting: Mutex<HashMap<String, CreationAttempt>>,
+}
+
+/// An attempt to create a function on all shards.
+pub(crate) struct CreationAttempt {
+    /// The newest shard at that time.
+    pub(crate) newest: Option<ShardId>,
+    /// When to try again, if it failed.
+    pub(crate) retry_at: Option<Instant>,
 }
 
 impl ProcedureCache {

@@ -169,6 +169,39 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_function_works_after_its_first_call_met_a_stalled_shard() -> Result<()> {
+        let cluster = start().await?;
+        let mut client = cluster.connect(0).await?;
+        let create = "CREATE FUNCTION d.add_row() RETURNS MEDIUMINT DETERMINISTIC \
+                      BEGIN REPLACE INTO d.t VALUES (2, 2); RETURN 1; END";
+        sql::run(&mut client, &[create]).await?;
+        let mut server = cluster.shards[0].connect().await?;
+        sql::run(&mut server, &["FLUSH TABLES WITH READ LOCK"]).await?;
+        let first =
+            tokio::spawn(async move { sql::value(&mut client, "SELECT d.add_row()").await });
+        let waiting = "SELECT id FROM information_schema.processlist \
+                       WHERE info LIKE 'CREATE FUNCTION IF NOT EXISTS%'";
+        let id = wait::until("a helper function is being created", HANG, || async {
+            sql::value(&mut cluster.shards[0].connect().await?, waiting).await
+        })
+        .await?;
+        sql::run(&mut server, &[format!("KILL {id}")]).await?;
+        wait::until("its creation has ended", HANG, || async {
+            let ids = sql::rows(&mut cluster.shards[0].connect().await?, waiting).await?;
+            ensure!(!ids.concat().contains(&id));
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut server, &["UNLOCK TABLES"]).await?;
+        drop(first.await?);
+
+        wait::until("the function works", HANG, || async {
+            sql::value(&mut cluster.connect(0).await?, "SELECT d.add_row()").await.map(drop)
+        })
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_statement_calls_one_version_of_a_function() -> Result<()> {
         let cluster = start().await?;
         let (mut client, mut caller) = (cluster.connect(0).await?, cluster.connect(0).await?);

@@ -5,7 +5,7 @@ use crate::execute::Executor;
 use crate::{
     cluster::{
         memos::{DefinitionRow, SchemaVersion},
-        programs::KNOWN_MAX,
+        programs::{CreationAttempt, KNOWN_MAX},
     },
     error::SqlError,
     execute::Position,
@@ -25,7 +25,13 @@ use shardline_router::{
     stored_text::with_exact_strings,
 };
 use shardline_wire::{OkPacket, status::Status};
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+/// The longest pause after a failed attempt to create a conversion function.
+const CREATION_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// A procedure, and the settings it was created with.
 pub(super) struct ProcedureDefinition {
@@ -98,17 +104,23 @@ impl Session {
         let newest = self.exec.catalog().shards.keys().next_back().copied();
         let made = &self.exec.shared.programs.converting;
         for conversion in conversions.iter().flatten() {
-            if made.lock().get(&conversion.function) == Some(&newest) {
+            if made.lock().get(&conversion.function).is_some_and(|last| {
+                last.newest == newest && last.retry_at.is_none_or(|it| Instant::now() < it)
+            }) {
                 continue;
             }
-            if let Err(error) = self.make_conversions(std::slice::from_ref(conversion)).await {
-                tracing::debug!(%error, "cannot create a conversion function; deferring it to first use");
-            }
+            let begun = Instant::now();
+            let failure = self.make_conversions(std::slice::from_ref(conversion)).await.err();
+            let retry_at = failure.map(|error| {
+                tracing::debug!(%error, "cannot create a conversion function; deferring it");
+                // A shard that does not respond must not delay every call.
+                Instant::now() + begun.elapsed().min(CREATION_PAUSE_MAX)
+            });
             let mut made = made.lock();
             if made.len() >= KNOWN_MAX {
                 made.clear();
             }
-            made.insert(conversion.function.clone(), newest);
+            made.insert(conversion.function.clone(), CreationAttempt { newest, retry_at });
         }
     }
 
