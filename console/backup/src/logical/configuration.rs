@@ -22,7 +22,7 @@ use shardline_model::{
     supervision::FailoverPolicy,
     version::Requires,
 };
-use std::io;
+use std::{collections::BTreeSet, io};
 
 /// The kinds of catalog records that hold settings rather than history.
 const SETTINGS: [&str; 8] = [
@@ -172,10 +172,11 @@ pub fn no_configuration(kept: &StoredBackup) -> OperationError {
 /// The backup has no configuration, or the metadata service is unavailable.
 pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>, OperationError> {
     let part = kept.manifest.configuration.as_ref().ok_or_else(|| no_configuration(kept))?;
-    let items = read(kept, part).map_err(|error| {
+    let mut items = read(kept, part).map_err(|error| {
         OperationError::failed("configuration", format!("cannot read {}: {error}", part.file))
     })?;
     let (mut there, mut notes) = (Vec::new(), Vec::new());
+    notes.extend(revoke_changed_roles(&mut items, &meta.catalog()));
     for mut item in items {
         match &mut item {
             Item::Setting { kind, text, .. } if kind == records::SETTINGS => {
@@ -215,6 +216,37 @@ pub async fn bring(kept: &StoredBackup, meta: &MetaClient) -> Result<Vec<String>
         notes.push(format!("already present and left unchanged: {}", there.join(", ")));
     }
     Ok(notes)
+}
+
+/// Takes from the accounts to restore each role that has other privileges in the cluster than in the
+/// backup, also through its own roles. Returns a note for each.
+fn revoke_changed_roles(items: &mut [Item], catalog: &Catalog) -> Vec<String> {
+    let accounts = items.iter_mut().filter_map(|item| match item {
+        Item::Account(user) => Some(user),
+        _ => None,
+    });
+    let (existing, missing): (Vec<_>, Vec<_>) =
+        accounts.partition(|it| catalog.users.contains_key(&it.name));
+    let mut changed = BTreeSet::new();
+    while let Some(role) = existing.iter().find(|it| {
+        !changed.contains(&it.name)
+            && (catalog.users[&it.name].rights != it.rights
+                || it.rights.roles.keys().any(|role| changed.contains(role)))
+    }) {
+        changed.insert(role.name.clone());
+    }
+
+    let mut notes = Vec::new();
+    for user in missing {
+        for role in changed.iter().filter(|it| user.rights.roles.remove(*it).is_some()) {
+            notes.push(format!(
+                "account {} is restored without role {role}, which has other privileges in this \
+                 cluster; review them, and grant it",
+                user.name
+            ));
+        }
+    }
+    notes
 }
 
 /// The change that creates `item`; if it already exists, adds its name to `there` instead.
@@ -282,6 +314,32 @@ mod tests {
 
         let restore = |item| missing(item, &Catalog::default(), &mut Vec::new());
         assert_eq!(policies(&catalog).filter_map(restore).count(), 2);
+    }
+
+    #[test]
+    fn a_role_with_other_privileges_is_not_granted() {
+        let account = |name: &str, roles: &[&str]| {
+            let mut user = User { name: name.into(), ..User::default() };
+            user.rights.roles.extend(roles.iter().map(|it| (it.to_string(), Default::default())));
+            user
+        };
+        let mut catalog = Catalog::default();
+        let rights = shardline_model::privileges::AccountPrivileges::all();
+        let wide = User { rights, ..account("inner", &[]) };
+        for user in [wide, account("outer", &["inner"]), account("same", &[])] {
+            catalog.users.insert(user.name.clone(), user.into());
+        }
+        let mut items = [
+            account("app", &["outer", "same", "new"]),
+            account("outer", &["inner"]),
+            account("inner", &[]),
+            account("same", &[]),
+            account("new", &["inner"]),
+        ]
+        .map(Item::Account);
+        assert_eq!(revoke_changed_roles(&mut items, &catalog).len(), 2);
+        assert_eq!(items[0], Item::Account(account("app", &["same", "new"])));
+        assert_eq!(items[4], Item::Account(account("new", &[])));
     }
 
     #[test]
