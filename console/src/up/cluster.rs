@@ -134,9 +134,15 @@ impl Cluster {
         let mut held = ReservedPorts::default();
         let mut state = plan::decide(&self.wishes, file, folder, old, &mut held)?;
         state.progress.bringing_back = self.past.is_some();
+        let password = folder.path("backend.password");
+        if resumed && !password.exists() {
+            let message = format!("{} is missing, so no server can be reached", password.display());
+            return Err(Failure::new(ExitReason::Precondition, message)
+                .hint("put the file back from a copy of this directory"));
+        }
+        let account = Account::load_or_create(&password)?;
         folder.save(&state)?;
         folder.publish(&run_state(&state, false))?;
-        let account = Account::load_or_create(&folder.path("backend.password"))?;
 
         let mut tuning = plan::tuning(file);
         if let Some(past) = &self.past {

@@ -140,6 +140,12 @@ async fn up_fences_an_outdated_shard_and_repairs_an_outdated_compute_node() -> R
     let names = ["s1", &compute.context("no compute node")?.name];
     let (dir, old) = (cluster.dir().join("shards"), cluster.dir().join("old"));
     cluster.stop().await?;
+    let (password, hidden) = (cluster.dir().join("backend.password"), cluster.dir().join("hidden"));
+    std::fs::rename(&password, &hidden)?;
+    let refusal = cluster.command("up", &[]).await?;
+    ensure!(String::from_utf8(refusal.stderr)?.contains("backend.password is missing"));
+    ensure!(!password.exists());
+    std::fs::rename(hidden, password)?;
     ensure!(
         tokio::process::Command::new("cp").arg("-a").args([&dir, &old]).status().await?.success()
     );
