@@ -3,6 +3,7 @@
 
 mod account;
 mod compute;
+mod exact_match;
 mod lookup;
 mod merge;
 mod row_choice;
@@ -16,6 +17,7 @@ pub use compute::{
     FunctionCall, KeyedColumn, MergedGroupsTable, ReferenceScan, SemiJoinSource, TempTableSpec,
     TopRows, UncorrelatedSubquery, ValueEncoding,
 };
+pub use exact_match::ExactMatch;
 pub use lookup::{IndexRoute, KeyLiteral, KeyOwner, SemiJoinFilter, timestamp_condition};
 pub use merge::{
     AggregateColumn, Concatenation, Dispersion, Grouping, Merge, MergeFunction, Moments,

@@ -44,7 +44,12 @@ impl<'a> Values<'a> {
                 }
             }
             ValueRef::Parameter { index, negative } => {
-                let literal = self.params.get(index as usize)?.clone();
+                let literal = match self.params.get(index as usize)? {
+                    Literal::Text(text) if self.mode.empty_string_is_null && text.is_empty() => {
+                        Literal::Null
+                    }
+                    literal => literal.clone(),
+                };
                 if negative { negated(literal) } else { Some(literal) }
             }
         }

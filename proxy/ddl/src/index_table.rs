@@ -101,7 +101,7 @@ fn literal_sql(column: &Column, value: &str) -> String {
             format!("'''',{value},''''")
         }
         "enum" | "set" | "bit" => format!("CAST({value} AS UNSIGNED)"),
-        "float" => format!("{value}*1e0"),
+        "float" | "double" => format!("{value}*1e0"),
         _ => value.to_owned(),
     };
     if column.nullable { format!("IFNULL(CONCAT({literal}),'NULL')") } else { literal }

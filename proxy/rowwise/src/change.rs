@@ -312,6 +312,9 @@ impl<H: Host> Run<'_, H> {
         let condition = info.locate(rows);
         let sql = format!("DELETE FROM {} WHERE {condition}{}", info.name, info.limit());
         let affected = self.host.write(sql.as_bytes()).await?.affected;
+        if affected < rows.len() as u64 {
+            return Err(info.row_not_found().into());
+        }
         self.updating = vec![None];
         self.after_delete(info, rows).await.map(|()| affected)
     }
@@ -396,10 +399,15 @@ impl<H: Host> Run<'_, H> {
             self.check_restricted(info, old, &assigned).await?;
         }
         let outcome = written?;
+        if outcome.counts.is_some_and(|(matched, _)| matched == 0) {
+            return Err(info.row_not_found().into());
+        }
         if outcome.counts.is_some_and(|(_, changed)| changed == 0) {
             return Ok((outcome, old.clone()));
         }
-        let new = self.stored(info, assigned).await?;
+        let changed_key = info.locator.iter().copied().filter(|at| old[*at] != assigned[*at]);
+        let changed_key = Vec::from_iter(changed_key);
+        let new = self.stored(info, assigned, &changed_key).await?;
         self.after_update(info, old, &new).await?;
         self.check_new(info, &[&new], Some(old)).await?;
         Ok((outcome, new))
@@ -415,8 +423,17 @@ impl<H: Host> Run<'_, H> {
         assignments: &mut Assignments,
         wanted: &[usize],
     ) -> Result<Row, H::Failure> {
-        let is_open =
-            |(at, value): &(usize, Expression)| wanted.contains(at) && value.value.is_none();
+        // The literal of such a value could be another one.
+        let is_kept = |(at, value): &(usize, Expression)| {
+            let name = value.sql.trim_ascii();
+            matches!(old[*at], Some(Value::Ambiguous { .. }))
+                && [&info.quoted(*at), &info.table.columns[*at].name]
+                    .iter()
+                    .any(|own| name.eq_ignore_ascii_case(own.as_bytes()))
+        };
+        let is_open = |it: &(usize, Expression)| {
+            wanted.contains(&it.0) && it.1.value.is_none() && !is_kept(it)
+        };
         if assignments.iter().any(is_open) {
             let on_old =
                 self.on_old_row(info, alias, assignments).into_iter().zip(assignments.iter());
@@ -433,9 +450,8 @@ impl<H: Host> Run<'_, H> {
             }
         }
         let mut new = old.clone();
-        for (at, value) in assignments.iter() {
+        for (at, value) in assignments.iter().filter(|it| !is_kept(it)) {
             new[*at].clone_from(&value.value);
-            new.get_mut(info.instant_of(*at)).map(Option::take);
         }
         Ok(new)
     }

@@ -52,7 +52,7 @@ fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
     let length_max = match value {
         Value::Text(text) => text.chars().count(),
         Value::Binary(bytes) | Value::Encoded { bytes, .. } => bytes.len(),
-        Value::Null | Value::Number(_) | Value::Json(_) => return None,
+        Value::Null | Value::Number(_) | Value::Json(_) | Value::Ambiguous { .. } => return None,
     };
     let is_string = ["char", "varchar", "binary", "varbinary"].contains(&column.type_name());
     let limit: usize = column.column_type.split(['(', ')']).nth(1)?.parse().ok()?;
@@ -259,7 +259,12 @@ impl<H: Host> Run<'_, H> {
         let done = match new {
             None => Box::pin(self.delete_children(&child, &condition)).await,
             Some(values) => {
-                let assigned = positions(table, &reference.key.columns).into_iter().zip(values);
+                // The literal of an unchanged part of the key could be another value.
+                let is_kept =
+                    |new: &Value, old| matches!(new, Value::Ambiguous { .. }) && new == old;
+                let assigned = columns.into_iter().zip(values).zip(&keys[0]);
+                let assigned =
+                    assigned.filter(|((_, new), old)| !is_kept(new, *old)).map(|it| it.0);
                 Box::pin(self.update_children(&child, &condition, assigned.collect())).await
             }
         };

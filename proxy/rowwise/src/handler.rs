@@ -227,7 +227,7 @@ fn sort_key(column: &Column) -> String {
     let name = quote_identifier(&column.name);
     match column.type_name() {
         "enum" | "set" | "bit" => name + "+0",
-        "float" => name + "*1e0",
+        "float" | "double" => name + "*1e0",
         _ => name,
     }
 }

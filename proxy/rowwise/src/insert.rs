@@ -320,7 +320,7 @@ impl<H: Host> Run<'_, H> {
                 generated
                     .iter()
                     .for_each(|id| known[*id] = Some(Value::Number(outcome.insert_id.to_string())));
-                self.stored(info, known).await?
+                self.stored(info, known, &info.locator).await?
             }
         };
         let mut checked = new.clone();

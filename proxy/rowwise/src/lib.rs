@@ -201,7 +201,8 @@ impl<'r, H: Host> Run<'r, H> {
         for (trigger, program) in info.triggers(is_before, event) {
             let arguments = program.variables.iter().map(|variable| {
                 let row = if variable.is_new { &*new } else { old };
-                let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
+                let value = row.get(variable.column).and_then(Option::as_ref);
+                let value = value.map_or(Value::Null, |it| it.printed().clone());
                 // Before a row is stored, its values may not have their columns' types yet.
                 let is_stored = !variable.is_new || (!is_before && info.has_primary_key());
                 Argument { value, is_stored, ignores_errors: self.ignores }
@@ -210,7 +211,7 @@ impl<'r, H: Host> Run<'r, H> {
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;
             for (variable, value) in program.variables.iter().zip(results) {
                 if value.is_some() && variable.is_new {
-                    new[variable.column] = value;
+                    new[variable.column] = value.map(|it| it.for_mode(self.settings.mode));
                     if !assigned.contains(&variable.column) {
                         assigned.push(variable.column);
                     }

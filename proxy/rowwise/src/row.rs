@@ -9,14 +9,13 @@ use shardline_model::{
     details::{ForeignKey, RowEvent, Trigger},
     sql::{quote_identifier, quote_qualified},
 };
-use shardline_router::lexer::SqlMode;
+use shardline_router::{lexer::SqlMode, plan::ExactMatch};
 use std::{collections::BTreeSet, sync::Arc};
 
 /// Maximum number of expressions that one query evaluates.
 const EXPRESSIONS_MAX: usize = 500;
 
-/// The values of a row, by column; `None` for those that were not read. More may follow: see
-/// [`TableInfo::instant_of`].
+/// The values of a row, by column; `None` for those that were not read.
 pub(crate) type Row = Vec<Option<Value>>;
 
 /// A foreign key, seen from one of its tables.
@@ -37,6 +36,11 @@ pub(crate) struct TableInfo {
     pub(crate) locator: Vec<usize>,
     /// The columns that rows are read with.
     pub(crate) needed: Vec<usize>,
+    /// The key columns that are read with a number too, as their text may denote several values.
+    ambiguous: Vec<usize>,
+    /// The key columns whose invalid dates the servers do not compare with a literal.
+    rejected_dates: Vec<usize>,
+    mode: SqlMode,
     /// The foreign keys to enforce: its own, and those that reference it.
     pub(crate) parents: Vec<Reference>,
     pub(crate) children: Vec<Reference>,
@@ -57,14 +61,15 @@ pub(crate) fn key_of(row: &Row, columns: &[usize]) -> Option<Vec<Value>> {
 
 /// Builds the condition that the columns have one of these keys.
 pub(crate) fn any_key<N: AsRef<str>>(columns: &[N], keys: &[Vec<Value>]) -> String {
-    if let [column] = columns {
+    let is_ambiguous = |value: &Value| matches!(value, Value::Ambiguous { .. });
+    if let [column] = columns
+        && !keys.iter().flatten().any(is_ambiguous)
+    {
         let values: Vec<String> = keys.iter().flatten().map(Value::sql).collect();
         return format!("{} IN ({})", quote_identifier(column.as_ref()), values.join(","));
     }
     let one = |key: &Vec<Value>| {
-        let equal = |(name, value): (&N, &Value)| {
-            format!("{}={}", quote_identifier(name.as_ref()), value.sql())
-        };
+        let equal = |(name, value): (&N, &Value)| value.condition(&quote_identifier(name.as_ref()));
         format!("({})", columns.iter().zip(key).map(equal).collect::<Vec<_>>().join(" AND "))
     };
     keys.iter().map(one).collect::<Vec<_>>().join(" OR ")
@@ -101,6 +106,14 @@ impl TableInfo {
         let mut needed: BTreeSet<usize> =
             locator.iter().copied().chain(table.auto_increment).collect();
         needed.extend(parents.iter().chain(&children).flat_map(|it| &it.columns));
+        let keys_of_type = |types: [&str; 3]| -> Vec<usize> {
+            let has_type = |at: &usize| types.contains(&table.columns[*at].type_name());
+            needed.iter().copied().filter(has_type).collect()
+        };
+        let ambiguous = keys_of_type(["timestamp", "enum", "set"]);
+        let mut rejected_dates = keys_of_type(["date", "datetime", "timestamp"]);
+        rejected_dates.retain(|_| !settings.mode.is_mariadb());
+
         needed.extend(programs.iter().flat_map(|it| &it.variables).map(|it| it.column));
         let mut variables = programs.iter().flat_map(|it| &it.variables);
         if variables.any(|it| it.is_new && table.columns[it.column].generated) {
@@ -114,6 +127,9 @@ impl TableInfo {
                 .filter(|_| settings.checks_ids && table.relies_on_generated_ids()),
             table: table.clone(),
             locator,
+            ambiguous,
+            rejected_dates,
+            mode: settings.mode,
             parents,
             children,
             programs,
@@ -172,40 +188,49 @@ impl TableInfo {
                 Some(codec) => codec.select(&name),
             }
         };
-        let instants = self.timestamps().map(|at| {
-            let name = format!("{prefix}{}", self.quoted(at));
-            format!("NULLIF(UNIX_TIMESTAMP({name}),UNIX_TIMESTAMP(CONCAT({name})))")
-        });
-        self.needed.iter().map(read).chain(instants).collect::<Vec<_>>().join(",")
-    }
-
-    /// The TIMESTAMP columns of the locator.
-    fn timestamps(&self) -> impl Iterator<Item = usize> {
-        self.locator.iter().copied().filter(|at| self.table.columns[*at].type_name() == "timestamp")
-    }
-
-    /// Where a row has the Unix time of such a column, if it is in the hour that the time zone
-    /// repeats. Its text then denotes another instant.
-    pub(crate) fn instant_of(&self, column: usize) -> usize {
-        self.table.columns.len() + column
+        let identity = |at: &usize| {
+            let name = format!("{prefix}{}", self.quoted(*at));
+            match self.table.columns[*at].type_name() {
+                "timestamp" => ExactMatch::select_instant(&name),
+                _ => format!("CAST({name} AS UNSIGNED)"),
+            }
+        };
+        let identities = self.ambiguous.iter().map(identity);
+        self.needed.iter().map(read).chain(identities).collect::<Vec<_>>().join(",")
     }
 
     /// Takes the values of [`Self::select_list`] from a result row.
     pub(crate) fn row(&self, values: &mut impl Iterator<Item = Value>) -> Row {
         let mut row = vec![None; self.table.columns.len()];
+        let ambiguous = |printed: Value, exact| Value::Ambiguous { printed: printed.into(), exact };
         for (at, value) in self.needed.iter().zip(values.by_ref()) {
             row[*at] = Some(match (value, self.table.columns[*at].collation.as_deref()) {
                 (Value::Binary(bytes), Some(collation)) if collation != "binary" => {
-                    Value::of_bytes(collation, &bytes)
+                    Value::of_bytes(collation, &bytes).for_mode(self.mode)
+                }
+                (Value::Text(text), _) if self.rejected_dates.contains(at) => {
+                    match ExactMatch::of_date(text.as_bytes()) {
+                        Some(exact) => ambiguous(Value::Text(text), exact),
+                        None => Value::Text(text),
+                    }
                 }
                 (value, _) => value,
             });
         }
-        for (at, instant) in self.timestamps().zip(values) {
-            // A zero date has no Unix time.
-            if matches!(&instant, Value::Number(seconds) if !seconds.starts_with('0')) {
-                row.resize(2 * self.table.columns.len(), None);
-                row[self.instant_of(at)] = Some(instant);
+
+        for (at, identity) in self.ambiguous.iter().zip(values) {
+            let (column, Value::Number(number)) = (&self.table.columns[*at], identity) else {
+                continue;
+            };
+            let exact = match column.type_name() {
+                "timestamp" => ExactMatch::of_timestamp(number.as_bytes()),
+                _ if number == "0" || column.column_type.contains("''") => {
+                    number.parse().ok().map(ExactMatch::Member)
+                }
+                _ => None,
+            };
+            if let Some(exact) = exact {
+                row[*at] = row[*at].take().map(|printed| ambiguous(printed, exact));
             }
         }
         row
@@ -232,23 +257,22 @@ impl TableInfo {
                     let literal = value.sql();
                     format!("{name}={literal} AND CAST({name} AS BINARY)=CAST({literal} AS BINARY)")
                 }
-                _ => format!("{name}={}", value.sql()),
+                _ => value.condition(&name),
             }
         };
         let one = |row: &&Row| {
             let known = self.locator.iter().filter_map(|at| Some((*at, row[*at].as_ref()?)));
-            let exact = |(at, value): (usize, &Value)| match row.get(self.instant_of(at)) {
-                Some(Some(instant)) => format!(
-                    "{0} BETWEEN {1} AND {1}+INTERVAL 3 HOUR AND UNIX_TIMESTAMP({0})={2}",
-                    self.quoted(at),
-                    value.sql(),
-                    instant.sql()
-                ),
-                _ => equal((at, value)),
-            };
-            format!("({})", known.map(exact).collect::<Vec<_>>().join(" AND "))
+            format!("({})", known.map(equal).collect::<Vec<_>>().join(" AND "))
         };
         rows.iter().map(one).collect::<Vec<_>>().join(" OR ")
+    }
+
+    /// The error for a locked row that a statement has not found again.
+    pub(crate) fn row_not_found(&self) -> SqlError {
+        SqlError::internal(format!(
+            "a locked row of '{}' was not found again by its key; retry the statement",
+            self.table.name
+        ))
     }
 
     /// Returns ` ORDER BY` and the primary key, the order in which a server scans the table.
@@ -287,13 +311,14 @@ impl<H: Host> Run<'_, H> {
         Ok(self.read(info, &info.locate(&[row]), &end).await?.pop())
     }
 
-    /// Returns a row as it was stored, given the values that were assigned to its locator.
+    /// Returns a row as it was stored, given the values of its locator, of which some were `assigned`.
     pub(crate) async fn stored(
         &mut self,
         info: &TableInfo,
         mut row: Row,
+        assigned: &[usize],
     ) -> Result<Row, H::Failure> {
-        self.convert(info, &mut row, &info.locator).await?;
+        self.convert(info, &mut row, assigned).await?;
         match self.reread(info, &row).await? {
             Some(stored) => Ok(stored),
             None if !info.has_primary_key() => Ok(row),

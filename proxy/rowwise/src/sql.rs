@@ -34,11 +34,11 @@ impl Expression {
             || text.to_ascii_uppercase().starts_with("CURRENT_TIMESTAMP")
             || text.starts_with("b'")
             || (text.ends_with(')') && !text.contains(' '));
-        let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
-        Some(match Value::of_literal(text.as_bytes(), mode) {
+        let printed = SqlMode { server_version: mode.server_version, ..SqlMode::default() };
+        Some(match Value::of_literal(text.as_bytes(), printed) {
             _ if column.name == ROW_ID => Self { sql: ROW_ID_DEFAULT.into(), value: None },
             _ if !is_sql => Value::Text(text.to_owned()).into(),
-            Some(value) => value.into(),
+            Some(value) => value.for_mode(mode).into(),
             None => Self { sql: text.into(), value: None },
         })
     }

@@ -48,6 +48,11 @@ impl LiteralSpan {
             LiteralKind::Integer => Some(integer(text)),
             LiteralKind::Decimal => Some(Literal::Decimal(ascii(text)?)),
             LiteralKind::Float => ascii(text)?.parse().ok().map(Literal::Float),
+            LiteralKind::String | LiteralKind::National | LiteralKind::Introduced
+                if mode.empty_string_is_null && is_empty_string(text, mode) =>
+            {
+                Some(Literal::Null)
+            }
             LiteralKind::String => Some(string_literal(unquote(text, mode), mode.utf8)),
             LiteralKind::National => Some(string_literal(unquote(&text[1..], mode), mode.utf8)),
             LiteralKind::Hex => Some(Literal::Bytes(Cow::Owned(hex(text)?))),
@@ -55,6 +60,14 @@ impl LiteralSpan {
             LiteralKind::Introduced => introduced(text, mode),
         }
     }
+}
+
+/// Whether a literal is one empty string in quotes, after any introducer.
+#[cold]
+fn is_empty_string(text: &[u8], mode: SqlMode) -> bool {
+    let Ok(tokens) = super::Lexer::tokenize(text, mode) else { return false };
+    let at = usize::from(tokens.kind(0) == Some(TokenKind::Introducer));
+    tokens.len() == at + 1 && matches!(tokens.text(at), b"''" | b"\"\"" | b"N''" | b"n''")
 }
 
 fn ascii(text: &[u8]) -> Option<Cow<'_, str>> {

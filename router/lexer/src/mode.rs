@@ -15,6 +15,8 @@ pub struct SqlMode {
     pub high_not_precedence: bool,
     /// Inserting 0 into an AUTO_INCREMENT column stores 0 instead of generating an id.
     pub no_auto_value_on_zero: bool,
+    /// MariaDB reads an empty string literal or parameter as NULL.
+    pub empty_string_is_null: bool,
     /// The oldest server's version, in executable-comment form such as 101100.
     pub server_version: u32,
     /// Strings are in UTF-8 and compared as such. Otherwise only ASCII strings are evaluated.
@@ -32,6 +34,7 @@ impl Default for SqlMode {
             ignore_space: false,
             high_not_precedence: false,
             no_auto_value_on_zero: false,
+            empty_string_is_null: false,
             server_version: 101_100,
             utf8: true,
             utf8_names: true,
@@ -76,6 +79,7 @@ impl SqlMode {
                 "IGNORE_SPACE" => mode.ignore_space = true,
                 "HIGH_NOT_PRECEDENCE" => mode.high_not_precedence = true,
                 "NO_AUTO_VALUE_ON_ZERO" => mode.no_auto_value_on_zero = true,
+                "EMPTY_STRING_IS_NULL" => mode.empty_string_is_null = true,
                 "ANSI" | "DB2" | "MSSQL" | "POSTGRESQL" | "MAXDB" => {
                     mode.ansi_quotes = true;
                     mode.pipes_as_concat = true;

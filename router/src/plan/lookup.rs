@@ -123,7 +123,7 @@ pub fn timestamp_condition(column: &str, unix_time: &[u8]) -> Option<String> {
 }
 
 /// Zero dates and dates such as February 30 are stored under some SQL modes only.
-fn is_valid_date(value: &[u8]) -> bool {
+pub(super) fn is_valid_date(value: &[u8]) -> bool {
     let date =
         |text: &str| KeyType::Date.canonical(&Literal::Text(text.into()), KeyUse::Store).is_ok();
     value.get(..10).and_then(|text| std::str::from_utf8(text).ok()).is_some_and(date)

@@ -371,7 +371,14 @@ impl<'a> StagedCopies<'a> {
     fn copy(&self, from: &str, to: &str) -> String {
         let names =
             self.columns.iter().map(|c| quote_identifier(&c.name)).collect::<Vec<_>>().join(",");
-        format!("INSERT INTO {to} ({names}) SELECT {names} FROM {from}")
+        // A server copies a SET as text, which loses an empty member.
+        let value =
+            |column: &FetchColumn| match self.table.column(&column.name).map(|it| it.type_name()) {
+                Some("set") => columns::read(self.table, column, ""),
+                _ => quote_identifier(&column.name),
+            };
+        let values = self.columns.iter().map(value).collect::<Vec<_>>().join(",");
+        format!("INSERT INTO {to} ({names}) SELECT {values} FROM {from}")
     }
 
     fn reads(&self, prefix: &str, columns: &[FetchColumn]) -> String {

@@ -3,6 +3,7 @@
 
 pub(crate) mod hostile;
 
+mod ambiguous_keys;
 mod backup;
 mod import;
 mod imported_ddl;

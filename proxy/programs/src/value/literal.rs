@@ -7,7 +7,10 @@ use shardline_model::{
     catalog::Column,
     key::{CollatedType, KeyType, KeyUse, Literal},
 };
-use shardline_router::lexer::{Lexer, SqlMode, TokenKind, literal::unquote};
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind, literal::unquote},
+    plan::ExactMatch,
+};
 
 /// The value of a column or expression.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +31,13 @@ pub enum Value {
         charset: &'static str,
         /// Its bytes.
         bytes: Vec<u8>,
+    },
+    /// A stored key whose literal may denote another value.
+    Ambiguous {
+        /// What a server prints for it.
+        printed: Box<Self>,
+        /// What finds it again.
+        exact: ExactMatch,
     },
 }
 
@@ -62,6 +72,9 @@ impl Value {
                 let sign = if last == 1 { "-" } else { "" };
                 Some(Self::Number(format!("{sign}{}", std::str::from_utf8(text).ok()?)))
             }
+            (0, _, TokenKind::String) if mode.empty_string_is_null && text.len() == 2 => {
+                Some(Self::Null)
+            }
             (0, _, TokenKind::String) if mode.utf8 || text.is_ascii() => {
                 String::from_utf8(unquote(text, mode).into_owned()).ok().map(Self::Text)
             }
@@ -73,7 +86,33 @@ impl Value {
         }
     }
 
-    /// Returns a literal that means the same under every SQL mode and client character set.
+    /// Returns an equal value whose literal is not NULL under `mode`.
+    #[must_use]
+    pub fn for_mode(self, mode: SqlMode) -> Self {
+        match self {
+            Self::Text(text) if text.is_empty() && mode.empty_string_is_null => {
+                Self::Encoded { charset: "utf8mb4", bytes: Vec::new() }
+            }
+            value => value,
+        }
+    }
+
+    /// Returns it as a server prints it.
+    #[must_use]
+    pub fn printed(&self) -> &Self {
+        if let Self::Ambiguous { printed, .. } = self { printed } else { self }
+    }
+
+    /// Returns the condition that the quoted `column` has this value. It may be a conjunction.
+    pub fn condition(&self, column: &str) -> String {
+        match self {
+            Self::Ambiguous { exact, .. } => exact.condition(column),
+            _ => format!("{column}={}", self.sql()),
+        }
+    }
+
+    /// Returns a literal that means the same in every client character set, and after
+    /// [`Self::for_mode`] in every SQL mode.
     pub fn sql(&self) -> String {
         let is_plain = |byte: u8| (b' '..=b'~').contains(&byte) && !b"'\\".contains(&byte);
         let push_text = |out: &mut Vec<u8>, text: &[u8]| push_hex(out, "utf8mb4", text);
@@ -81,6 +120,7 @@ impl Value {
         match self {
             Self::Null => return "NULL".to_owned(),
             Self::Number(literal) => return literal.clone(),
+            Self::Ambiguous { printed, .. } => return printed.sql(),
             Self::Text(text) if text.bytes().all(is_plain) => return format!("'{text}'"),
             Self::Binary(bytes) => return format!("x'{}'", HEXLOWER.encode(bytes)),
             Self::Text(text) => push_text(&mut sql, text.as_bytes()),
@@ -99,6 +139,7 @@ impl Value {
         match self {
             Self::Number(text) | Self::Text(text) => text.parse().ok(),
             Self::Null | Self::Json(_) | Self::Binary(_) | Self::Encoded { .. } => None,
+            Self::Ambiguous { printed, .. } => printed.integer(),
         }
     }
 
@@ -108,7 +149,7 @@ impl Value {
             Self::Null => return column.nullable.then_some(Self::Null),
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
-            Self::Json(_) => return Some(self.clone()),
+            Self::Json(_) | Self::Ambiguous { .. } => return Some(self.clone()),
             Self::Encoded { charset, .. } => {
                 let is_same =
                     column.collation.as_deref().and_then(charset::of_name) == Some(charset);

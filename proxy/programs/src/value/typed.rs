@@ -5,7 +5,10 @@ use super::{DataType, Storage, Value, charset, json_type::JsonType};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::catalog::{Catalog, Column};
-use shardline_router::procedure::{Charset, NativeValues, VariableType};
+use shardline_router::{
+    lexer::SqlMode,
+    procedure::{Charset, NativeValues, VariableType},
+};
 use shardline_wire::{
     column::{BINARY, BINARY_CHARSET, ColumnDefinition, ZEROFILL},
     value::{ColumnType, Layout},
@@ -181,6 +184,12 @@ impl TypedValue {
     #[must_use]
     pub fn into_document(self) -> Self {
         if self.literal == Value::Null { self } else { Self { kind: Kind::TextJson, ..self } }
+    }
+
+    /// See [`Value::for_mode`].
+    #[must_use]
+    pub fn for_mode(self, mode: SqlMode) -> Self {
+        Self { literal: self.literal.for_mode(mode), ..self }
     }
 
     /// Returns the literal that a column of the same type stores unchanged.

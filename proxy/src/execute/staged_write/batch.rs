@@ -1,10 +1,10 @@
 //! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
 use crate::{cluster::schema::full_name, error::SqlError};
-use data_encoding::HEXLOWER;
+use shardline_codec::push_hex;
 use shardline_compute::literal;
 use shardline_model::sql::quote_identifier;
-use shardline_router::plan::{FetchColumn, KeyColumn, RowDelta, ValueEncoding};
+use shardline_router::plan::{ExactMatch, FetchColumn, KeyColumn, RowDelta, ValueEncoding};
 
 /// The kind of row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +131,37 @@ pub(super) fn condition(
     Ok(())
 }
 
+/// Like [`condition`], for any time zone and SQL mode.
+pub(super) fn condition_in_session<'v>(
+    keys: &[KeyColumn],
+    mut values: impl Iterator<Item = Option<&'v [u8]>>,
+    sql: &mut Vec<u8>,
+) -> Result<(), SqlError> {
+    let mut separator = "(";
+    for key in keys {
+        sql.extend_from_slice(separator.as_bytes());
+        separator = " AND ";
+        let value = next(&mut values)?;
+        let name = quote_identifier(&key.column.name);
+        let exact = match key.column.carried {
+            ValueEncoding::Timestamp => value.and_then(ExactMatch::of_timestamp),
+            ValueEncoding::Text => value.and_then(ExactMatch::of_date),
+            _ => None,
+        };
+        match (exact, key.column.carried, value) {
+            (Some(exact), ..) => sql.extend_from_slice(exact.condition(&name).as_bytes()),
+            // The session may read backslashes and empty strings otherwise.
+            (None, ValueEncoding::Bytes, Some(bytes)) => {
+                sql.extend_from_slice(format!("{name}=").as_bytes());
+                push_hex(sql, key.charset.as_deref().unwrap_or("binary"), bytes);
+            }
+            _ => condition(std::slice::from_ref(key), &mut std::iter::once(value), sql)?,
+        }
+    }
+    sql.push(b')');
+    Ok(())
+}
+
 fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
     let written = literal::write_in_any_zone(column.carried, value, sql);
     written.map_err(|error| SqlError::internal(error.to_string()))
@@ -144,9 +175,7 @@ fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<
     else {
         return stored(&key.column, value, sql);
     };
-    sql.extend_from_slice(format!("_{charset} x'").as_bytes());
-    sql.extend(HEXLOWER.encode(bytes).into_bytes());
-    sql.push(b'\'');
+    push_hex(sql, charset, bytes);
     Ok(())
 }
 

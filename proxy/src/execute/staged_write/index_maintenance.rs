@@ -2,12 +2,15 @@
 //! the write and again after it; the difference is applied in the same transaction.
 
 use super::{
-    batch::{Batch, RowChangeKind, condition},
+    batch::{Batch, RowChangeKind, condition_in_session},
     row_delta::StepWriter,
 };
 use crate::{
     error::{SqlError, failure::Failure},
-    execute::{Executor, transaction::write_set::WriteSetEntry, write::WriteSteps},
+    execute::{
+        Executor, compute::scratch::takes_strictly, transaction::write_set::WriteSetEntry,
+        write::WriteSteps,
+    },
 };
 use bytes::Bytes;
 use shardline_backend::TextLimits;
@@ -65,7 +68,19 @@ impl Executor {
             format!("update global index {}", follow.outcome.index.as_deref().unwrap_or(""))
         });
         let after = match &follow.after {
-            Some(head) => self.read_index_entries(&reread_queries(follow, head, &before)?).await?,
+            Some(head) => {
+                let after =
+                    self.read_index_entries(&reread_queries(follow, head, &before)?).await?;
+                if after.0.len() < before.0.len() {
+                    let index = follow.outcome.index.as_deref().unwrap_or_default();
+                    return Err(SqlError::internal(format!(
+                        "cannot update global index '{index}': a changed row was not found again \
+                         by its primary key"
+                    ))
+                    .into());
+                }
+                after
+            }
             None => IndexEntries::default(),
         };
         let is_there = |row: &Row| row.iter().skip(1).take(follow.indexed).all(Option::is_some);
@@ -73,7 +88,7 @@ impl Executor {
             found.0.into_iter().map(|(_, row)| row).filter(is_there).collect()
         };
         let (before, after) = (rows(before), rows(after));
-        let own = self.begin_writing(true)?;
+        let own = self.begin_writing(takes_strictly(&follow.outcome.columns))?;
         let written = async {
             let gone: Vec<&Row> = before.difference(&after).collect();
             self.change_entries(RowChangeKind::Gone, follow, &gone, steps, catalog).await?;
@@ -140,8 +155,8 @@ fn reread_queries(
             for (number, row) in rows.iter().enumerate() {
                 sql.extend_from_slice(if number > 0 { b" OR " } else { b"" });
                 let keyed = 1 + follow.indexed;
-                let mut values = row.iter().skip(keyed).map(|value| value.as_deref());
-                condition(&follow.keys, &mut values, &mut sql)?;
+                let values = row.iter().skip(keyed).map(|value| value.as_deref());
+                condition_in_session(&follow.keys, values, &mut sql)?;
             }
             sql.extend_from_slice(b" FOR UPDATE");
             parts.push(ShardStatement { shard, sql });

@@ -169,8 +169,8 @@ pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String 
 /// Like [`read`], for an expression whose type has this name.
 pub(crate) fn read_as(type_name: &str, column: &FetchColumn, quoted: String) -> String {
     match type_name {
-        // Plain text would round to 6 digits; adding 0 would lose the sign of -0.
-        "float" => format!("({quoted}*1e0)"),
+        // Plain text would round to 6 digits or the declared scale; adding 0 would lose the sign of -0.
+        "float" | "double" | "real" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
         _ if column.carried == ValueEncoding::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
         // Keep the column's character set, regardless of the session's.

@@ -100,7 +100,9 @@ impl<'s> SessionHost<'s> {
         let result = read_typed(self.session, sql, format).await;
         self.session.views_inlined = is_checked;
         let result = result?;
-        Ok(result.rows.iter().map(|row| self.session.typed_row(&result.columns, row)).collect())
+        let rows = result.rows.iter().map(|row| self.session.typed_row(&result.columns, row));
+        let mode = self.session.exec.mode;
+        Ok(rows.map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect())
     }
 }
 
