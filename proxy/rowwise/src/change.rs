@@ -7,7 +7,10 @@ use crate::{
     sql::{Expression, after_assignments},
 };
 use shardline_error::SqlError;
-use shardline_model::{details::RowEvent, sql::quote_identifier};
+use shardline_model::{
+    details::{ReferentialAction, RowEvent},
+    sql::quote_identifier,
+};
 use shardline_router::side_effects;
 use shardline_router::write_statement::{Change, Sql, Target};
 use std::collections::BTreeSet;
@@ -275,10 +278,15 @@ impl<H: Host> Run<'_, H> {
 
     /// Returns a locked row as it is now, which a referential action may have changed.
     async fn current(&mut self, info: &TableInfo, row: Row) -> Result<Option<Row>, H::Failure> {
-        match self.cascaded.contains(&info.table.id) {
-            true => self.reread(info, &row).await,
-            false => Ok(Some(row)),
+        let has_action = |it: &Reference| {
+            [it.key.on_delete, it.key.on_update] != [ReferentialAction::Restrict; 2]
+        };
+        if self.cascaded.contains(&info.table.id)
+            || (self.has_run_program && info.parents.iter().any(has_action))
+        {
+            return self.reread(info, &row).await;
         }
+        Ok(Some(row))
     }
 
     /// Deletes locked rows, and returns their count.

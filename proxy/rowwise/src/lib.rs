@@ -155,6 +155,8 @@ struct Run<'r, H> {
     tables: BTreeMap<TableId, Arc<TableInfo>>,
     /// The tables that referential actions have changed.
     cascaded: BTreeSet<TableId>,
+    /// Whether a trigger or a function may have run, whose writes have referential actions too.
+    has_run_program: bool,
     /// The running change and the referential actions below it; for each, the table that it updates.
     updating: Vec<Option<TableId>>,
     /// The deleted rows whose referential actions are running.
@@ -178,6 +180,7 @@ impl<'r, H: Host> Run<'r, H> {
             returning: statement.returning.as_deref(),
             tables: BTreeMap::new(),
             cascaded: BTreeSet::new(),
+            has_run_program: settings.calls_functions,
             updating: Vec::new(),
             deleting: Vec::new(),
             skipped: 0,
@@ -208,6 +211,7 @@ impl<'r, H: Host> Run<'r, H> {
                 Argument { value, is_stored, ignores_errors: self.ignores }
             });
             let arguments = arguments.collect();
+            self.has_run_program = true;
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;
             for (variable, value) in program.variables.iter().zip(results) {
                 if value.is_some() && variable.is_new {

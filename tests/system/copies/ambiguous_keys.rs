@@ -128,6 +128,36 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_that_a_trigger_has_deleted_by_a_cascade_is_skipped() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut results = Vec::new();
+        for (mut client, database, clause) in [
+            (cluster.connect_shard("s1").await?, "plain", ""),
+            (cluster.connect().await?, "sharded", "SHARD BY HASH (id)"),
+        ] {
+            let script = [
+                &format!("CREATE DATABASE {database}"),
+                &format!("USE {database}"),
+                &format!("CREATE TABLE parent (id INT PRIMARY KEY) {clause}"),
+                &format!("CREATE TABLE audit (id INT) {clause}"),
+                &format!(
+                    "CREATE TABLE child (id INT PRIMARY KEY, p INT, \
+                     FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE) {clause}"
+                ),
+                "CREATE TRIGGER g AFTER DELETE ON child FOR EACH ROW BEGIN \
+                 DELETE FROM parent WHERE id = OLD.p; INSERT INTO audit VALUES (OLD.id); END",
+                "INSERT INTO parent VALUES (1), (2)",
+                "INSERT INTO child VALUES (1, 1), (2, 1), (3, 2)",
+                "DELETE FROM child WHERE id > 0",
+            ];
+            sql::run(&mut client, &script).await?;
+            results.push(sql::rows(&mut client, "SELECT id FROM audit ORDER BY id").await?);
+        }
+        ensure!(results[0] == results[1], "{results:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn empty_strings_and_invalid_values() -> Result<()> {
         compare_with_one_server(&KEYS[2..]).await
     }
