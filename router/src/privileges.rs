@@ -506,8 +506,7 @@ impl PrivilegeCollector<'_> {
                 }
             }
             SessionStatement::Routine(statement) => self.of_routine(statement, tokens),
-            // The session checks the rest.
-            SessionStatement::Event => self.add(PrivilegeRequirement::BackendRole),
+            SessionStatement::Event => self.of_event(tokens),
             SessionStatement::Trigger(statement) => self.of_trigger(statement, tokens),
             SessionStatement::ShowDefinitions(ShowTarget::Indexes(name) | ShowTarget::Columns(name)) => {
                 self.of_shown(tokens);

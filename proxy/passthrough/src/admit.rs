@@ -37,6 +37,8 @@ pub struct Request<'a> {
     pub began: Option<Epoch>,
     /// Whether its account has `SUPER`.
     pub is_super: bool,
+    /// Whether its account may see every table of a database.
+    pub sees_all_of: &'a dyn Fn(&str) -> bool,
 }
 
 /// The statements that the proxy implements, but that are about the source's schema.
@@ -167,6 +169,12 @@ impl Imports {
         import.check_hold(request.began)?;
         match (route.serving, route.passes_through, kind) {
             (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
+            // The source would list all that the import's account sees.
+            (.., SchemaStatement::Show)
+                if !databases.iter().all(|it| (request.sees_all_of)(it)) =>
+            {
+                return Ok(None);
+            }
             (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
             _ if !databases.iter().all(|database| route.has(database)) => {
                 return Err(needs_both_sides(route, "statement"));

@@ -8,6 +8,7 @@ use crate::{
     lexer::{TokenKind, Tokens},
     parse::Pieces,
     plan::{DdlKind, IfExists, Refusal, RoutineStatement, TableName, TriggerStatement},
+    session::routine::object_keyword,
 };
 use shardline_model::privileges::Privileges;
 
@@ -158,6 +159,23 @@ impl PrivilegeCollector<'_> {
         // A function runs on the servers; a procedure's statements are checked as they run.
         if let RoutineStatement::Create { uses: Some(_), .. } = statement {
             self.of_file_functions(&Pieces::from_tokens(tokens));
+        }
+    }
+
+    /// The session checks the statements that define no event.
+    pub(super) fn of_event(&mut self, tokens: &Tokens<'_>) {
+        self.add(PrivilegeRequirement::BackendRole);
+        let defines = ["CREATE", "ALTER", "DROP"].iter().any(|verb| tokens.is_keyword(0, verb));
+        let Some(kind) = object_keyword(tokens, 0).filter(|_| defines) else { return };
+        let is_condition =
+            |at: &usize| ["IF", "NOT", "EXISTS"].iter().any(|word| tokens.is_keyword(*at, word));
+        let Some(at) = (kind + 1..tokens.len()).find(|at| !is_condition(at)) else { return };
+        let database = match tokens.kind(at + 1) {
+            Some(TokenKind::Dot) => tokens.identifier(at).map(String::from),
+            _ => self.view.database.map(str::to_owned),
+        };
+        if let Some(name) = database {
+            self.add(PrivilegeRequirement::Database { name, privileges: Privileges::EVENT });
         }
     }
 

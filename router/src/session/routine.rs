@@ -137,7 +137,7 @@ pub(crate) fn defined_object(tokens: &Tokens<'_>) -> Option<usize> {
 }
 
 /// Finds the first object type keyword of the statement that starts at `first`.
-fn object_keyword(tokens: &Tokens<'_>, first: usize) -> Option<usize> {
+pub(crate) fn object_keyword(tokens: &Tokens<'_>, first: usize) -> Option<usize> {
     (first..first + HEAD_TOKENS_MAX).find(|at| is_object_keyword(tokens, *at))
 }
 

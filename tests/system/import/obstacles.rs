@@ -36,6 +36,8 @@ async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
             "CREATE TABLE shop.big_without_id (a INT PRIMARY KEY)",
             "CREATE TABLE shop.old (a INT PRIMARY KEY) ENGINE = MyISAM",
             "CREATE TABLE shop.gone (a INT PRIMARY KEY)",
+            "CREATE TRIGGER shop.g BEFORE INSERT ON shop.old FOR EACH ROW DO 1",
+            "SET GLOBAL log_bin_trust_function_creators = OFF",
             "CREATE VIEW shop.broken AS SELECT a FROM shop.gone",
             "DROP TABLE shop.gone",
             "CREATE TABLE shop.stamped (a INT PRIMARY KEY, who VARCHAR(99) DEFAULT (USER()))",
@@ -51,6 +53,7 @@ async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
         "obstacle: shop.stamped cannot be imported: a column default",
         "warning: The view shop.broken cannot be read",
         "warning: shop.old uses MyISAM",
+        "warning: The account cannot drop and create the triggers of shop",
         "warning: The source keeps its binlog for 600 s",
     ];
     has_all(&import.ends_with(5, &format!("check {arguments}")).await?, &expected)?;
@@ -72,6 +75,25 @@ async fn the_old_server_becomes_read_only_for_clients_that_still_use_it() -> Res
         "{view}"
     );
     import.ends_with(5, &start).await?;
+    let grants = ["CREATE USER narrow", "GRANT SELECT ON shop.ticket TO narrow"];
+    sql::run(&mut root, &grants).await?;
+    let mut narrow = sql::connect(cluster.options().user(Some("narrow"))).await?;
+    for query in [
+        "SHOW TABLES FROM shop",
+        "SELECT table_name FROM information_schema.tables WHERE table_schema = 'shop'",
+    ] {
+        let listed = sql::rows(&mut narrow, query).await?;
+        ensure!(listed == [["ticket"]], "{query}: {listed:?}");
+    }
+    let mut direct = source.server.connect().await?;
+    let added = "SELECT COUNT(*) FROM information_schema.events WHERE event_name = 'added'";
+    for (statement, count) in [
+        ("CREATE EVENT shop.added ON SCHEDULE EVERY 1 DAY DO DO 1", "1"),
+        ("DROP EVENT IF EXISTS shop.added", "0"),
+    ] {
+        sql::run(&mut root, &[statement]).await?;
+        ensure!(sql::value(&mut direct, added).await? == count, "{statement}");
+    }
     ensure!(import.ends_with(1, "cutover 1 --yes").await?.contains("cannot be made read-only"));
     let mut old = source.server.connect().await?;
     let status = "SELECT status FROM information_schema.events WHERE event_schema = 'shop'";

@@ -8,6 +8,7 @@ use crate::{
     execute::{Position, statement::Statement},
     session::Session,
 };
+use shardline_accounts::visibility::sees_table;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{
     catalog::Catalog,
@@ -103,8 +104,10 @@ pub(super) fn admit(
     }
     let imports = shared.pass_through.imports(input.catalog, &shared.pools);
     let (began, is_super) = (began(session), session.may(Privileges::SUPER));
+    let sees_all_of =
+        &|database: &str| sees_table(&session.privileges(input.catalog), database, "");
     let route = with_facts(session, |session| {
-        imports.admit(Request { template, input, session, began, is_super }, plan)
+        imports.admit(Request { template, input, session, began, is_super, sees_all_of }, plan)
     });
     let route = route.map_err(obstacle)?;
     if let Some(route) = route.filter(|_| template.accesses_rows()) {

@@ -8,7 +8,7 @@ use crate::{
     accounts::grants::Grants,
     error::Result,
     follow::Reader,
-    job::Settings,
+    job::{ObjectKind, Settings},
     server::{Server, Sides},
 };
 use shardline_model::{import::Side, sql::quote_identifier};
@@ -212,6 +212,23 @@ async fn check_privileges(
                 "Without {names}, writes to {database} cannot pass through, and a rollback is impossible."
             );
             report.add(Warning, "privileges", message, grant(&names));
+        }
+    }
+    let may_change_triggers = privileges.everywhere().names().contains(&"SUPER")
+        || source.value("SELECT @@log_bin AND NOT @@log_bin_trust_function_creators").await? == "0";
+    for database in &settings.databases {
+        if may_read
+            && !may_change_triggers
+            && !settings.follows_only
+            && !source.objects(database, ObjectKind::Trigger).await?.is_empty()
+        {
+            let message = format!(
+                "The account cannot drop and create the triggers of {database}, so the old server \
+                 cannot follow after the cutover, and a rollback is impossible."
+            );
+            let fix =
+                "GRANT SUPER ON *.* to the account, or set log_bin_trust_function_creators=ON.";
+            report.add(Warning, "privileges", message, fix);
         }
     }
     let accounts = b"SELECT 1 FROM mysql.user LIMIT 0; SELECT 1 FROM mysql.db LIMIT 0";
