@@ -76,6 +76,8 @@ pub(crate) struct Session {
     /// The running statement was derived from one whose privileges are already checked, as by
     /// inlining its views.
     views_inlined: bool,
+    /// The hash of the running statement, if its system tables are already filtered.
+    filtered_text: Option<u64>,
     /// The authentication challenge from the handshake, for COM_CHANGE_USER.
     scramble: Scramble,
     /// The client character set, if it is ASCII-unsafe and must be transcoded to UTF-8.
@@ -150,6 +152,7 @@ impl Session {
             known_rights: None,
             answers_whole: false,
             views_inlined: false,
+            filtered_text: None,
             scramble,
             wide: None,
             table_lock: None,

@@ -294,6 +294,8 @@ pub enum Rewrite {
     CallFunctions,
     /// Set the variables that its hints name: [`crate::variable_hints`].
     SetVariables,
+    /// Hide the rows of `information_schema` that the account may not see.
+    FilterSystemTables,
 }
 
 /// A schema change. The sharding clauses are already removed from `sql`.

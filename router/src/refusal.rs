@@ -45,6 +45,7 @@ impl Refusal {
             | Rewrite::SkipChecks
             | Rewrite::SetVariables
             | Rewrite::Normalize
+            | Rewrite::FilterSystemTables
             | Rewrite::CallFunctions => NOT_SUPPORTED,
         };
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }

@@ -30,6 +30,7 @@ use std::{
 mod clock;
 mod editor;
 mod read;
+mod system_schema;
 
 pub(crate) use editor::{Editor, alias};
 
@@ -179,6 +180,7 @@ pub struct Template {
     /// The required privileges, computed on first use.
     needs: OnceLock<Box<[PrivilegeRequirement]>>,
     reads_clock: OnceLock<bool>,
+    names_system_schema: OnceLock<bool>,
     effects: OnceLock<Option<Box<WriteEffects>>>,
     side_effects: Option<Box<SideEffects>>,
     hint: Option<RoutingHint>,
@@ -202,7 +204,7 @@ impl Template {
         };
         let (parameter_count, mode) = (pieces.parameters, pieces.mode);
         let digest = StatementDigest::default();
-        let (needs, reads_clock, effects) = Default::default();
+        let (needs, reads_clock, names_system_schema, effects) = Default::default();
         Self {
             digest,
             form,
@@ -213,6 +215,7 @@ impl Template {
             holds,
             needs,
             reads_clock,
+            names_system_schema,
             effects,
             side_effects: None,
             hint: None,
@@ -246,6 +249,7 @@ impl Template {
             holds,
             needs: OnceLock::new(),
             reads_clock: OnceLock::new(),
+            names_system_schema: OnceLock::new(),
             effects: OnceLock::new(),
             side_effects: None,
             hint: None,

@@ -143,6 +143,56 @@ async fn accounts_may_what_they_may_on_one_server() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn information_schema_is_filtered_in_every_kind_of_plan() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let setup = [
+        "CREATE DATABASE hidden",
+        "CREATE TABLE hidden.marker (id INT)",
+        "CREATE DATABASE own",
+        "USE own",
+        "CREATE TABLE marker (id INT PRIMARY KEY, s VARCHAR(64))",
+        "CREATE TABLE sharded (id INT PRIMARY KEY, s VARCHAR(64)) SHARD BY HASH (id)",
+        "INSERT INTO marker VALUES (1, '')",
+        "INSERT INTO sharded VALUES (1, ''), (2, ''), (3, '')",
+        "CREATE USER app IDENTIFIED BY 'secret'",
+        "GRANT ALL ON own.* TO app",
+    ];
+    sql::run(&mut cluster.connect(0).await?, &setup).await?;
+    let mut client = sql::connect(app(cluster.proxies[0].port(), "app", "secret")).await?;
+    sql::run(&mut client, &["USE own"]).await?;
+
+    let (tables, named) = ("information_schema.tables", "WHERE table_name = 'marker'");
+    let first = format!("SELECT MIN(table_schema) AS s FROM {tables} {named}");
+    for script in [
+        format!("SELECT MIN(table_schema) FROM {tables}, marker {named}"),
+        format!("SELECT MIN(table_schema) FROM {tables}, sharded {named} AND id = 1"),
+        format!("SELECT MIN(table_schema) FROM {tables}, sharded {named}"),
+        format!("SELECT MIN(table_schema) FROM {{oj {tables} LEFT JOIN marker ON 1}} {named}"),
+        format!("UPDATE marker SET s = ({first}); SELECT s FROM marker"),
+        format!("UPDATE sharded SET s = ({first}); SELECT MIN(s) FROM sharded"),
+        format!("INSERT INTO sharded VALUES (4, ({first})); SELECT s FROM sharded WHERE id = 4"),
+        format!(
+            "INSERT INTO sharded SELECT 5, s FROM ({first}) a; SELECT s FROM sharded WHERE id = 5"
+        ),
+        format!("CREATE TABLE made AS {first}; SELECT s FROM made"),
+        format!("CREATE TEMPORARY TABLE brief AS {first}; SELECT s FROM brief"),
+        format!(
+            "CREATE PROCEDURE p() UPDATE marker SET s = ({first}); CALL p(); SELECT s FROM marker"
+        ),
+    ] {
+        let statements = Vec::from_iter(script.split("; "));
+        let (query, before) = statements.split_last().context("no statement")?;
+        sql::run(&mut client, before).await?;
+        let found = sql::value(&mut client, query).await?;
+        ensure!(found == "own", "{script}: {found}");
+    }
+    let prepared = format!("SELECT MIN(table_schema) FROM {tables}, marker WHERE table_name = ?");
+    ensure!(client.exec_first(prepared, ("marker",)).await? == Some("own".to_owned()));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_comment_hides_a_table() -> Result<()> {
     let config = ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() };
     let cluster = Cluster::start(config).await?;

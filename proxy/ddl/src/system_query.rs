@@ -32,9 +32,11 @@ const CORRECTED: [&str; 14] = [
 pub const FILTERED: [&str; 5] =
     ["CHECK_CONSTRAINTS", "PARAMETERS", "REFERENTIAL_CONSTRAINTS", "ROUTINES", "VIEWS"];
 /// Keywords that precede a table name.
-const BEFORE_TABLES: [&str; 3] = ["FROM", "JOIN", "STRAIGHT_JOIN"];
+const BEFORE_TABLES: [&str; 8] =
+    ["FROM", "JOIN", "STRAIGHT_JOIN", "OJ", "USING", "UPDATE", "IGNORE", "LOW_PRIORITY"];
 /// Keywords that can follow a table name and are not an alias.
-const BEHIND_TABLES: [&str; 22] = [
+const BEHIND_TABLES: [&str; 23] = [
+    "SET",
     "WHERE",
     "GROUP",
     "HAVING",
@@ -107,6 +109,10 @@ impl<'a> Query<'a> {
         let understood = |(name, _): &(Range<usize>, _)| {
             qualifies(&tokens, name.start) || is_read(&tokens, name.start)
         };
+        if hides_rows {
+            // No other reference may keep a table from being filtered.
+            places.retain(understood);
+        }
         if places.is_empty() || !places.iter().all(understood) {
             return None;
         }
@@ -261,8 +267,20 @@ fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
 fn bare(tokens: &Tokens<'_>, index: usize, schema: &str) -> Option<&'static str> {
     let table = corrected(schema, &tokens.identifier(index)?)?;
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    // Parentheses that end before it belong to another clause, and an index hint has `FOR ORDER BY`.
+    let mut depth = 0_usize;
+    let before = (0..index).rfind(|at| tokens.kind(*at) != Some(TokenKind::LeftParen))?;
+    let follows_comma = tokens.kind(before) == Some(TokenKind::Comma);
     let clause = (0..index).rfind(|at| {
-        is_any(*at, &["SELECT", "WHERE", "BY", "HAVING", "ON"]) || is_any(*at, &BEFORE_TABLES)
+        match tokens.kind(*at) {
+            Some(TokenKind::RightParen) => depth += 1,
+            Some(TokenKind::LeftParen) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        let is_clause = is_any(*at, &["SELECT", "WHERE", "HAVING", "SET"])
+            || (is_any(*at, &["ON"]) && !follows_comma)
+            || (is_any(*at, &["BY"]) && !is_any(at.wrapping_sub(2), &["FOR"]));
+        depth == 0 && (is_clause || is_any(*at, &BEFORE_TABLES))
     })?;
     let is_table = is_any(clause, &BEFORE_TABLES) && is_read(tokens, index);
     (is_table && tokens.kind(index + 1) != Some(TokenKind::Dot)).then_some(table)
@@ -329,6 +347,21 @@ mod tests {
             let text = query.map(|query| query.with(&[("TABLES", "(T)".to_owned())]));
             let text = text.map(|text| String::from_utf8(text).expect("UTF-8"));
             assert_eq!(text.as_deref(), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn a_table_is_found_in_any_position_of_a_from_clause() {
+        let view = SessionView { database: Some(SCHEMA), ..SessionView::default() };
+        for (sql, is_found) in [
+            ("SELECT 1 FROM {oj information_schema.tables LEFT JOIN b ON 1}", true),
+            ("SELECT 1 FROM (SELECT 1) a, tables", true),
+            ("SELECT 1 FROM a JOIN b ON 1, tables", true),
+            ("SELECT 1 FROM a USE INDEX FOR ORDER BY (i), tables", true),
+            ("UPDATE IGNORE tables, d.t SET n = table_name", true),
+            ("SELECT (SELECT 1 FROM a), tables FROM b ORDER BY 1, tables", false),
+        ] {
+            assert_eq!(Query::read(sql.as_bytes(), &view, true).is_some(), is_found, "{sql}");
         }
     }
 

@@ -91,6 +91,7 @@ impl Session {
                 | Rewrite::RowByRow
                 | Rewrite::SkipChecks
                 | Rewrite::SetVariables
+                | Rewrite::FilterSystemTables
                 | Rewrite::CallFunctions,
                 _,
             )) => {

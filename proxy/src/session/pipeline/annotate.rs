@@ -16,7 +16,7 @@ use crate::{
 use shardline_model::{catalog::Catalog, privileges::Privileges};
 use shardline_router::{
     hint,
-    plan::{Plan, Single, Target},
+    plan::{Plan, Rewrite, Single, Target},
     router::Scratch,
     template::{BindError, BindInput, Template},
 };
@@ -58,6 +58,11 @@ impl Session {
         input: &BindInput<'_>,
         mut plan: Plan,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
+        if self.would_reveal_definitions(template, input, &plan) {
+            let reason = "this statement cannot read information_schema with your privileges";
+            let error = SqlError::not_supported(reason, "read it in a SELECT of its own");
+            return Err(PlanObstacle::Rewrite(Rewrite::FilterSystemTables, error));
+        }
         if input.catalog.has_imports() && import::admit(self, (template, input), &mut plan)? {
             let (note, reading, lookup, check) = (None, None, None, None);
             return Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed: false });
@@ -187,7 +192,9 @@ impl Session {
         let (literals, session) = (scratch.literals(), &self.exec.values);
         let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
         let plan = template.bind(&input).ok()?;
-        if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql)) {
+        if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql))
+            || self.would_reveal_definitions(&template, &input, &plan)
+        {
             return None;
         }
         if template.traits().writes

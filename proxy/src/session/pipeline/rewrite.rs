@@ -18,6 +18,7 @@ use shardline_router::{
     variable_hints::VariableHints,
 };
 use std::{borrow::Cow, sync::Arc, time::Instant};
+use xxhash_rust::xxh3::xxh3_64;
 
 impl Session {
     /// Rewrites and runs a statement if the router's error requests that; otherwise reports it.
@@ -43,6 +44,11 @@ impl Session {
                 let hints = VariableHints::of(statement.sql, self.exec.mode).ok_or(error)?;
                 let plain = Statement { sql: &hints.sql, ..statement };
                 Box::pin(self.set_for(&hints.assignments, plain)).await
+            }
+            Rewrite::FilterSystemTables => {
+                self.check_text(statement.sql, &catalog)?;
+                drop(catalog);
+                Box::pin(self.run_with_filtered_tables(statement)).await
             }
             Rewrite::ExpandSearch => Box::pin(self.search_twice(statement, catalog)).await,
             Rewrite::InlineParameters if statement.literals.is_none() => {
@@ -110,6 +116,17 @@ impl Session {
         if let Some(temporary) = aside {
             self.exec.temporary = temporary;
         }
+        done
+    }
+
+    /// Runs a statement whose privileges are checked, with its system tables replaced.
+    async fn run_with_filtered_tables(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
+        let text = self.with_literals(&statement)?;
+        let text = self.replace_system_tables(&text).await?.unwrap_or_else(|| text.into_owned());
+        let outer = self.filtered_text.replace(xxh3_64(&text));
+        let was_checked = std::mem::replace(&mut self.views_inlined, true);
+        let done = self.statement(statement.written_as(&text), None, Instant::now()).await;
+        (self.filtered_text, self.views_inlined) = (outer, was_checked);
         done
     }
 

@@ -12,8 +12,12 @@ use super::{
 use crate::{error::failure::Failure, session::Session};
 use shardline_cdc::variables;
 use shardline_ddl::system_query::{self, Query};
-use shardline_router::plan::{ShardSql, Single, Target};
+use shardline_router::{
+    plan::{DdlKind, Plan, SessionStatement, ShardSql, Single, Target, TemporaryTable},
+    template::{BindInput, Template},
+};
 use substitute::{FIGURES, PARTITIONS, PROCESSLIST, SubstituteTable, TABLES, name_of};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Builds the query for a shard's TABLES or PARTITIONS statistics, with the column names of SHOW
 /// TABLE STATUS. Its LIMIT overrides the session's `sql_select_limit`.
@@ -39,12 +43,48 @@ impl Session {
                 || (self.exec.catalog().has_binlog() && variables::is_mentioned(sql)))
     }
 
+    /// Whether a plan that [`Self::as_one_server`] does not see would read system tables for an
+    /// account that may see only some of their rows.
+    #[inline]
+    pub(crate) fn would_reveal_definitions(
+        &self,
+        template: &Template,
+        input: &BindInput<'_>,
+        plan: &Plan,
+    ) -> bool {
+        if !template.names_system_schema(input.sql, self.exec.state.database()) {
+            return false;
+        }
+        let reads_unfiltered = match plan {
+            // An import may send it to its source.
+            Plan::Single(single) => single.target != Target::Any || input.catalog.has_imports(),
+            Plan::Scatter(_) | Plan::Write(_) | Plan::StagedWrite(_) => true,
+            Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::CreateTableAs { .. }),
+            Plan::Session(SessionStatement::Temporary(statement)) => {
+                matches!(**statement, TemporaryTable::Create { filled: Some(_), .. })
+            }
+            Plan::Compute(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
+        };
+        reads_unfiltered
+            && !self.privileges(input.catalog).is_all()
+            && self.system_query(input.sql).is_some()
+    }
+
+    /// Finds the system tables to replace.
+    fn system_query<'q>(&self, sql: &'q [u8]) -> Option<Query<'q>> {
+        if self.filtered_text.is_some_and(|it| it == xxh3_64(sql)) {
+            return None;
+        }
+        Query::read(sql, &self.view(), !self.privileges(&self.exec.catalog()).is_all())
+    }
+
     /// Rewrites a plan's `information_schema` tables and binlog variables; `None` if there is nothing to replace.
     pub(crate) async fn as_one_server(
         &mut self,
         single: &Single,
         sql: &[u8],
     ) -> Result<Option<Single>, Failure> {
+        let is_filtered = self.filtered_text.is_some_and(|it| it == xxh3_64(sql));
         let (sql, keeps_parameters) = match &single.sql {
             ShardSql::Unchanged => (sql, true),
             ShardSql::Edited { sql, keeps_parameters } => (sql.as_slice(), *keeps_parameters),
@@ -59,12 +99,22 @@ impl Session {
             .await_interruptibly(cluster.substitute(sql, mode))
             .await?
             .map_err(binlog::failed)?;
-        let catalog = self.exec.catalog();
-        let hides_rows = !self.privileges(&catalog).is_all();
-        let Some(query) = Query::read(own.as_deref().unwrap_or(sql), &self.view(), hides_rows)
-        else {
-            return Ok(own.map(edited));
+        // A plan may have edited a statement that is filtered already.
+        let replaced = if is_filtered {
+            None
+        } else {
+            self.replace_system_tables(own.as_deref().unwrap_or(sql)).await?
         };
+        Ok(replaced.or(own).map(edited))
+    }
+
+    /// Replaces a statement's system tables; `None` if it has none.
+    pub(crate) async fn replace_system_tables(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(query) = self.system_query(sql) else { return Ok(None) };
+        let catalog = self.exec.catalog();
         let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
         let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
         let mut texts = Vec::new();
@@ -89,7 +139,7 @@ impl Session {
             };
             texts.push((table, temp_table.text(table, &columns.collect::<Vec<_>>())));
         }
-        Ok(Some(edited(query.with(&texts))))
+        Ok(Some(query.with(&texts)))
     }
 
     /// Returns cluster-wide rows per table or partition: `schema NUL name`, then [`FIGURES`].
