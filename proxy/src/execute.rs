@@ -107,6 +107,7 @@ pub(crate) struct Executor {
     pub(crate) must_reread: bool,
     pub(crate) temporary: transaction::temporary::TemporaryTables,
     pub(crate) named_locks: named_lock::NamedLocks,
+    pub(crate) sources: transaction::import_sources::SourceConnections,
     pub(crate) client: Client,
     pub(crate) diagnostics: Diagnostics,
     /// The session's statement rules and limits.
@@ -158,6 +159,7 @@ impl Executor {
             must_reread: false,
             temporary: transaction::temporary::TemporaryTables::default(),
             named_locks: named_lock::NamedLocks::default(),
+            sources: Default::default(),
             diagnostics: Diagnostics::default(),
             observed: StatementObservation::default(),
             governed: Default::default(),

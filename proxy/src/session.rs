@@ -391,7 +391,10 @@ impl Session {
             return Err(ClientLost::Killed);
         }
         self.exec.client.flush(&self.exec.registration.kill).await?;
-        if self.exec.named_locks.are_lost() || self.exec.temporary.is_lost() {
+        if self.exec.named_locks.are_lost()
+            || self.exec.temporary.is_lost()
+            || self.exec.sources.are_locks_lost()
+        {
             return Err(ClientLost::StateLost);
         }
         Ok(())

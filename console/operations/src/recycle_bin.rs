@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
 use shardline_backup::archive::lifted_constraints::STAND_IN_COMMENT;
+use shardline_backup::logical::replace::check_not_following;
 use shardline_base::unix_s;
 use shardline_model::reserved_names::is_staged;
 use shardline_model::{
@@ -203,6 +204,7 @@ impl Operations {
         request: UndropRequest,
     ) -> Result<Undropped, OperationError> {
         let entry = self.recycled(id)?;
+        check_not_following(&self.control.catalog(), &entry.table.database)?;
         let notes = self.loss_notes(&entry)?;
         self.require_indexes(&entry).await?;
         let table = entry.table;

@@ -54,13 +54,13 @@ fn refused(reason: String, hint: &str) -> Denial {
     Denial::Refused(SqlError::not_supported(reason, hint))
 }
 
-fn needs_both_sides(route: &ImportRoute, what: &str) -> Denial {
+pub(crate) fn needs_both_sides(route: &ImportRoute, what: &str) -> SqlError {
     let (id, databases) = (route.id, route.databases.join(", "));
     let reason = format!(
         "import {id} passes {databases} through to the old server, and this {what} also uses \
          another database or a temporary table"
     );
-    refused(reason, "use them separately until `shardline import cutover`")
+    SqlError::not_supported(reason, "use them separately until `shardline import cutover`")
 }
 
 impl Import {
@@ -107,7 +107,7 @@ impl Imports {
         let is_other = |shard: &ShardId| *shard != source;
         let mut sources = session.branches.iter().filter(|shard| shard.is_import_source());
         match session.writers.iter().any(is_other) || sources.any(is_other) {
-            true => Err(needs_both_sides(&import.route, "transaction")),
+            true => Err(Denial::Refused(needs_both_sides(&import.route, "transaction"))),
             false => Ok(Some(&import.route)),
         }
     }
@@ -132,7 +132,7 @@ impl Imports {
     fn admit_on_shards(&self, request: Request<'_>) -> Result<(), Denial> {
         let Request { template, input, session, began, .. } = request;
         if let Some(import) = session.branches.iter().find_map(|shard| self.of_source(*shard)) {
-            return Err(needs_both_sides(&import.route, "transaction"));
+            return Err(Denial::Refused(needs_both_sides(&import.route, "transaction")));
         }
         let named = NamedTables::of(input.sql, &session.view).unwrap_or_default().tables;
         let (temporary, named): (Vec<_>, Vec<_>) =
@@ -143,7 +143,7 @@ impl Imports {
         for import in databases.filter_map(|database| self.of_database(database)) {
             import.check_hold(began)?;
             if import.route.is_passing() {
-                return Err(needs_both_sides(&import.route, "statement"));
+                return Err(Denial::Refused(needs_both_sides(&import.route, "statement")));
             }
             if import.route.serving == Side::Source && template.traits().writes {
                 return Err(Denial::Refused(SqlError::follows_source(import.route.id)));
@@ -177,7 +177,7 @@ impl Imports {
             }
             (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
             _ if !databases.iter().all(|database| route.has(database)) => {
-                return Err(needs_both_sides(route, "statement"));
+                return Err(Denial::Refused(needs_both_sides(route, "statement")));
             }
             (.., SchemaStatement::ChangeProgram) if !request.is_super => {
                 let reason = format!(

@@ -123,6 +123,11 @@ impl Imports {
         self.all.iter().find(|import| import.route.has(database))
     }
 
+    /// The routes of the imports whose statements pass through.
+    pub fn passing(&self) -> impl Iterator<Item = &ImportRoute> {
+        self.all.iter().map(|import| &import.route).filter(|route| route.is_passing())
+    }
+
     /// Returns the source's catalog if a client's statement passes through.
     pub fn passing_catalog(
         &self,

@@ -7,6 +7,7 @@
 pub mod admit;
 mod catalogs;
 pub mod hold;
+pub mod locks;
 pub mod sampler;
 
 use arc_swap::ArcSwapOption;

@@ -269,7 +269,7 @@ impl Executor {
     }
 
     /// Makes a branch of a connection on which the transaction was started.
-    async fn adopt(
+    pub(super) async fn adopt(
         &mut self,
         mut connection: PooledConnection,
     ) -> Result<PooledConnection, Failure> {

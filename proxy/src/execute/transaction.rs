@@ -10,6 +10,7 @@ pub(crate) mod branches;
 pub(crate) mod commit;
 mod ending;
 pub(super) mod freshness;
+pub(super) mod import_sources;
 pub(crate) mod multi_shard;
 pub(super) mod named_lock;
 pub(crate) mod old_values;

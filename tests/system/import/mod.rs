@@ -4,6 +4,7 @@ mod accounts;
 mod last_copy;
 mod life;
 mod obstacles;
+mod pass_through;
 mod schema_changes;
 mod sources;
 

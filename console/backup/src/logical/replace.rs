@@ -14,6 +14,7 @@ use super::{
     target::Target,
 };
 use shardline_admin::error::OperationError;
+use shardline_model::import::Side;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     id::TableId,
@@ -56,6 +57,23 @@ pub fn check_replaceable(catalog: &Catalog, databases: &[String]) -> Result<(), 
             .hint("finish or cancel that first, then run the restore again"));
     }
     Ok(())
+}
+
+/// Refuses to add a table to a database that is still a copy of an import's source.
+///
+/// # Errors
+/// Names the import.
+pub fn check_not_following(catalog: &Catalog, database: &str) -> Result<(), OperationError> {
+    let mut routes = catalog.import_routes().map(|(route, _)| route);
+    let Some(route) = routes.find(|it| it.serving == Side::Source && it.has(database)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "cannot restore a table into {database}: it follows the source of import {}",
+        route.id
+    );
+    Err(OperationError::precondition("busy", message)
+        .hint("restore the table on the source, or here after `shardline import cutover`"))
 }
 
 /// The tables and views of a database, without those of global indexes.

@@ -16,7 +16,7 @@ use shardline_backup::logical::{
     definitions::missing_definers,
     leftover::check_unused,
     progress::{Progress, ProgressView},
-    replace::{DISPLACED_PREFIX, check_replaceable},
+    replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
     restore::{nonempty_databases, restore},
     selection::select,
     store,
@@ -189,6 +189,7 @@ impl Recovery {
         select(&mut kept.manifest, &request.tables, request.rename.as_deref())?;
         let catalog = self.control.catalog();
         let mut selected = kept.manifest.tables.iter().filter(|_| !request.tables.is_empty());
+        selected.clone().try_for_each(|it| check_not_following(&catalog, &it.database))?;
         if let Some(table) = selected.find(|it| catalog.table(&it.database, &it.name).is_some()) {
             let message = format!("table {} exists", table.full_name());
             return Err(OperationError::precondition("exists", message)

@@ -88,8 +88,10 @@ impl Executor {
             let instead = "store one part of the query in a temporary table first";
             return Err(SqlError::not_supported(what, instead).into());
         }
-        let has_snapshot = self.transaction.snapshot().is_some() && !shard.is_import_source();
-        if has_snapshot && !self.transaction.is_branch(shard) {
+        if shard.is_import_source() {
+            return Box::pin(self.source_connection(shard)).await;
+        }
+        if self.transaction.snapshot().is_some() && !self.transaction.is_branch(shard) {
             return Box::pin(self.join_snapshot(shard)).await;
         }
         self.connection_outside_transaction(shard).await
@@ -189,8 +191,15 @@ impl Executor {
     }
 
     /// The transaction's statements that the caller sends after it has restored the session state.
-    fn preamble_for(&self, connection: &mut BackendConnection) -> SmallVec<[Vec<u8>; 2]> {
-        let preamble = self.transaction.preamble(connection.shard());
+    fn preamble_for(&mut self, connection: &mut BackendConnection) -> SmallVec<[Vec<u8>; 2]> {
+        let mut preamble = self.transaction.preamble(connection.shard());
+        if self.sources.has_locks() {
+            self.sources.keep_locks(
+                connection.shard(),
+                &mut preamble,
+                self.transaction.autocommit(),
+            );
+        }
         if preamble.first().is_some_and(|sql| sql.starts_with(b"SET TRANSACTION")) {
             connection.note_characteristics();
         }

@@ -98,6 +98,7 @@ impl Executor {
 
     /// Resets the tracking state after the transaction has ended.
     pub(crate) fn ended(&mut self) {
+        self.sources.release_snapshots();
         if self.multi_shard.shown {
             self.registration.end_multi_shard();
         }

@@ -3,7 +3,7 @@
 
 use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
-    cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER},
+    cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER, schema::texts},
     error::{SqlError, failure::Failure},
     execute::{Position, statement::Statement},
     session::Session,
@@ -20,10 +20,11 @@ use shardline_passthrough::{
     SessionFacts,
     admit::{Denial, Request},
     hold,
+    locks::{self, SourceLock},
     sampler::{self, Sample},
 };
 use shardline_router::{
-    plan::Plan,
+    plan::{LockedTable, Plan, SessionStatement, TableName},
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
 };
@@ -143,10 +144,15 @@ pub(super) fn enter(
     catalog: &Catalog,
     plan: &mut Result<AnnotatedPlan, PlanObstacle>,
 ) {
-    let is_lasting = matches!(
-        plan,
-        Ok(AnnotatedPlan { plan: Plan::Ddl(_), .. }) | Err(PlanObstacle::Rewrite(..))
-    );
+    let is_lasting = match plan {
+        Ok(AnnotatedPlan { plan: Plan::Session(statement), .. }) => {
+            // The snapshots of a side that still follows would lack commits.
+            matches!(statement, SessionStatement::Begin { consistent_snapshot: true, .. })
+                && session.user != PEER_USER
+        }
+        Ok(AnnotatedPlan { plan, .. }) => matches!(plan, Plan::Ddl(_)),
+        Err(obstacle) => matches!(obstacle, PlanObstacle::Rewrite(..)),
+    };
     if !is_lasting || session.importer.is_some() {
         return;
     }
@@ -156,6 +162,56 @@ pub(super) fn enter(
         Ok(()) => session.enter_shard(ShardId(0), catalog.epoch),
         Err(denial) => *plan = Err(obstacle(denial)),
     }
+}
+
+/// The routes of the imports whose sources run this session's statements.
+fn passing_routes(session: &Session, catalog: &Catalog) -> Vec<ImportRoute> {
+    let shared = &session.exec.shared;
+    let imports = shared.pass_through.imports(catalog, &shared.pools);
+    imports.passing().filter(|_| session.user != PEER_USER).cloned().collect()
+}
+
+/// START TRANSACTION WITH CONSISTENT SNAPSHOT, on the sources.
+pub(super) async fn open_snapshots(
+    session: &mut Session,
+    catalog: &Catalog,
+) -> Result<(), Failure> {
+    for route in passing_routes(session, catalog) {
+        session.exec.open_source_snapshot(route.source_id()).await?;
+    }
+    Ok(())
+}
+
+/// Repeats a client's table locks on the sources, whose direct clients must wait for them too.
+/// `tables` is `None` for FLUSH TABLES WITH READ LOCK.
+pub(crate) async fn lock_on_sources(
+    session: &mut Session,
+    sql: &[u8],
+    tables: Option<&[LockedTable]>,
+) -> Result<(), Failure> {
+    let routes = passing_routes(session, &session.exec.catalog());
+    for route in routes {
+        let source = route.source_id();
+        let lock = match tables {
+            Some(tables) => with_facts(session, |facts| locks::plan(&route, sql, tables, facts))?,
+            None => {
+                let listed = session.exec.query_shard(source, &locks::list_tables(&route)).await?;
+                let names = texts(listed).into_iter().filter_map(|row| {
+                    let mut names = row.into_iter().flatten();
+                    Some(TableName { database: names.next()?, table: names.next()? })
+                });
+                locks::for_reading(names)
+            }
+        };
+        match lock {
+            SourceLock::None => {}
+            SourceLock::AsWritten => session.exec.lock_on_source(source, sql, true).await?,
+            SourceLock::Aside(sql) => {
+                session.exec.lock_on_source(source, sql.as_bytes(), false).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Waits for a cutover or a rollback. The caller must hold no catalog snapshot.

@@ -47,6 +47,9 @@ impl Session {
         if self.exec.named_locks.is_any() {
             self.exec.check_named_locks()?;
         }
+        if self.exec.sources.has_locks() {
+            self.exec.check_source_locks()?;
+        }
         let mut planned = match statement.sql.len() < large_statement::BYTES_MIN {
             true => self.planned(&statement, known.as_deref_mut()),
             false => Box::pin(self.plan_large(&statement, known.as_deref_mut())).await,

@@ -217,7 +217,10 @@ impl Session {
         let catalog = self.exec.catalog();
         let opened =
             self.exec.open_snapshots(Default::default(), SnapshotScope::Transaction, &catalog);
-        let opened = opened.await;
+        let mut opened = opened.await;
+        if opened.is_ok() && catalog.has_imports() {
+            opened = super::import::open_snapshots(self, &catalog).await;
+        }
         drop(catalog);
         if opened.is_err() && self.exec.transaction.is_transactional() {
             let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);

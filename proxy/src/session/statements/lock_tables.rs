@@ -5,7 +5,10 @@
 use crate::{
     cluster::table_locks::{self, ObservedLock},
     error::{SqlError, failure::Failure},
-    session::{Session, pipeline::planned::PlanObstacle},
+    session::{
+        Session,
+        pipeline::{import, planned::PlanObstacle},
+    },
 };
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
@@ -55,6 +58,21 @@ impl Session {
         let locked = self.lock_until(tables, everything, deadline).await;
         if locked.is_err() {
             // Withdraw the pending lock request.
+            self.unlock_tables().await?;
+        }
+        locked
+    }
+
+    /// A client's LOCK TABLES, or FLUSH TABLES WITH READ LOCK if `tables` is `None`.
+    pub(super) async fn lock_statement(
+        &mut self,
+        sql: &[u8],
+        tables: Option<&[LockedTable]>,
+        wait_s: Option<u64>,
+    ) -> Result<(), Failure> {
+        self.lock_tables(tables.unwrap_or_default(), tables.is_none(), wait_s).await?;
+        let locked = import::lock_on_sources(self, sql, tables).await;
+        if locked.is_err() {
             self.unlock_tables().await?;
         }
         locked
@@ -110,6 +128,7 @@ impl Session {
 
     /// Releases the session's table lock, if any.
     pub(crate) async fn unlock_tables(&mut self) -> Result<(), Failure> {
+        self.exec.unlock_on_sources().await;
         let Some(HeldLock { seen: (holder, since), .. }) = self.table_lock.take() else {
             return Ok(());
         };

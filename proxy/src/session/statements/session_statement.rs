@@ -100,10 +100,10 @@ impl Session {
                 }
             }
             SessionStatement::LockTables { tables, wait_s } => {
-                Box::pin(self.lock_tables(&tables, false, wait_s)).await?;
+                Box::pin(self.lock_statement(sql, Some(&tables), wait_s)).await?;
             }
             SessionStatement::LockEverything => {
-                Box::pin(self.lock_tables(&[], true, None)).await?;
+                Box::pin(self.lock_statement(sql, None, None)).await?;
             }
             SessionStatement::UnlockTables => Box::pin(self.unlock_statement()).await?,
             SessionStatement::FlushTables => self.exec.commit_implicitly().await?,

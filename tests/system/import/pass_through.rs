@@ -1,0 +1,93 @@
+//! Clients of a proxy and direct clients of the old server, while statements pass through.
+
+use super::cluster;
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, prelude::Queryable};
+use shardline_tests::{import::Source, sql};
+
+const WRITE: &str = "UPDATE shop.t SET v = v + 1 WHERE id = 1";
+const READ: &str = "SELECT v FROM shop.t WHERE id = 1";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+    source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)",
+            "CREATE TABLE shop.gone (id INT PRIMARY KEY)",
+            "INSERT INTO shop.t VALUES (1, 0)",
+            "INSERT INTO shop.gone VALUES (1)",
+        ])
+        .await?;
+    import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+    let (mut app, mut direct) = tokio::try_join!(cluster.connect(), source.server.connect())?;
+    sql::run(&mut direct, &["SET lock_wait_timeout = 1, innodb_lock_wait_timeout = 1"]).await?;
+    sql::run(&mut app, &["CREATE DATABASE other", "CREATE TABLE other.t (id INT PRIMARY KEY)"])
+        .await?;
+    table_locks(&mut app, &mut direct).await?;
+    snapshots(&mut app, &mut direct).await?;
+
+    sql::run(&mut app, &["DROP TABLE shop.gone"]).await?;
+    import.json("verify 1").await?;
+    let words = ["table", "undrop", "shop.gone"].map(Into::into);
+    let output =
+        shardline_tests::up::run_shardline(words.into_iter().chain(import.0.clone())).await?;
+    let message = String::from_utf8_lossy(&output.stderr);
+    ensure!(message.contains("follows the source of import 1"), "{message}");
+
+    // A session does not outlive its locks.
+    sql::run(&mut app, &["LOCK TABLES shop.t WRITE"]).await?;
+    let holders = "SELECT id FROM information_schema.processlist WHERE user = 'migrator'";
+    for row in sql::rows(&mut direct, holders).await? {
+        let _ = direct.query_drop(format!("KILL {}", row[0])).await;
+    }
+    let before = sql::value(&mut direct, READ).await?;
+    ensure!(app.query_drop(WRITE).await.is_err() && app.query_drop(WRITE).await.is_err());
+    ensure!(sql::value(&mut direct, READ).await? == before);
+    Ok(())
+}
+
+async fn table_locks(app: &mut Conn, direct: &mut Conn) -> Result<()> {
+    app.set_infile_handler(async {
+        let lines = futures_util::stream::iter([Ok(bytes::Bytes::from_static(b"2\t2\n"))]);
+        Ok(futures_util::StreamExt::boxed(lines))
+    });
+    let load = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE shop.t";
+    let cases: [&[&str]; 6] = [
+        &["LOCK TABLES shop.t WRITE", load, WRITE, "ALTER TABLE shop.t DISABLE KEYS"],
+        &["SET autocommit = 0", "LOCK TABLES shop.t WRITE", WRITE, "COMMIT", WRITE, "ROLLBACK"],
+        &["SET autocommit = 1", "LOCK TABLES shop.t AS a READ", "SELECT * FROM shop.t AS a"],
+        &["LOCK TABLES shop.t READ, other.t WRITE", READ, "DELETE FROM other.t"],
+        &["FLUSH TABLES shop.t WITH READ LOCK", READ],
+        &["FLUSH TABLES WITH READ LOCK", "SELECT * FROM shop.t AS a"],
+    ];
+    for statements in cases {
+        sql::run(app, statements).await?;
+        ensure!(sql::error_of(direct, WRITE).await? == 1205, "{statements:?}");
+        sql::run(app, &["UNLOCK TABLES"]).await?;
+        sql::run(direct, &[WRITE]).await?;
+    }
+    ensure!(sql::rows(direct, "SELECT v FROM shop.t ORDER BY id").await? == [["8"], ["2"]]);
+    sql::run(app, &["LOCK TABLES shop.t WRITE"]).await?;
+    ensure!(app.exec_first("SELECT v FROM shop.t WHERE id = ?", (1,)).await? == Some(8));
+    sql::run(app, &["BEGIN"]).await?;
+    sql::run(direct, &[WRITE, "LOCK TABLES shop.t READ"]).await?;
+    sql::run(app, &["SET lock_wait_timeout = 1"]).await?;
+    ensure!(sql::error_of(app, "LOCK TABLES shop.t WRITE").await? == 1205);
+    ensure!(sql::error_of(app, "LOCK TABLES shop.t WRITE, other.t WRITE").await? == 1235);
+    sql::run(direct, &["UNLOCK TABLES", WRITE]).await
+}
+
+async fn snapshots(app: &mut Conn, direct: &mut Conn) -> Result<()> {
+    const START: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+    let before = sql::value(direct, READ).await?;
+    sql::run(app, &[START, "SAVEPOINT s"]).await?;
+    sql::run(direct, &[WRITE]).await?;
+    ensure!(sql::value(app, READ).await? == before);
+    // A snapshot that was not used ends with its transaction.
+    sql::run(app, &["ROLLBACK TO s", "COMMIT", START, "DELETE FROM other.t", "COMMIT"]).await?;
+    sql::run(direct, &[WRITE]).await?;
+    ensure!(sql::value(app, READ).await? == sql::value(direct, READ).await?);
+    Ok(())
+}
