@@ -28,7 +28,7 @@ use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local
 use shardline_router::lexer::charset::is_allowed_for_clients;
 use shardline_router::{
     clause,
-    lexer::SqlMode,
+    lexer::{Lexer, SqlMode},
     router::{Router, RouterConfig, Scratch},
     rule, utf8_literal,
     view::SessionView,
@@ -380,6 +380,15 @@ async fn check_objects(
                     "Change or drop it.",
                 );
             }
+            if !settings.follows_only && reads_client_account(&object) {
+                let message = format!(
+                    "The {word} {name} calls USER(), which is the import's account in statements \
+                     that pass through."
+                );
+                let fix = "If it needs the application's account, keep the application on the old \
+                           server until the cutover.";
+                report.add(Warning, "object", message, fix);
+            }
             if let Some(user) = crate::definers::definer_of(&object, source)
                 .filter(|_| object.runs_as_definer())
                 .map(|it| it.user)
@@ -398,6 +407,19 @@ async fn check_objects(
         }
     }
     Ok(())
+}
+
+/// Whether an object that runs on the source calls `USER()` or a synonym.
+fn reads_client_account(object: &Object) -> bool {
+    let mode = SqlMode::parse(object.sql_mode()).unwrap_or_default();
+    let Ok(tokens) = Lexer::tokenize(object.definition.create.as_bytes(), mode) else {
+        return false;
+    };
+    let is_name =
+        |at| ["USER", "SESSION_USER", "SYSTEM_USER"].iter().any(|it| tokens.is_keyword(at, it));
+    !matches!(object.kind, ObjectKind::Procedure | ObjectKind::Event)
+        && (2..tokens.len())
+            .any(|at| is_name(at - 2) && tokens.text(at - 1) == b"(" && tokens.text(at) == b")")
 }
 
 /// Reads an object. A server shows the definition of a view whose tables are gone, but no columns.

@@ -11,9 +11,12 @@ use crate::{
     job::{ObjectKind, Settings},
     server::{Server, Sides},
 };
-use shardline_model::{import::Side, sql::quote_identifier};
+use shardline_model::{import::Side, session_defaults::SYNTAX_MODES, sql::quote_identifier};
 use shardline_mysql::version::unsupported_server;
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// The values that the binlog needs. A server that lacks a variable behaves as required.
 const REQUIRED: [(&str, &str); 4] = [
@@ -136,9 +139,23 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
             } else {
                 "Give the shards the same value, or set it in the application's sessions."
             };
-            report.add(Warning, "settings", message, fix);
+            if name == "sql_mode"
+                && !settings.follows_only
+                && syntax_modes(old) != syntax_modes(new)
+            {
+                let message = format!("{message} Statements would be read differently.");
+                let fix = "Set the source's sql_mode on the shards' servers, globally and in their options.";
+                report.add(Obstacle, "settings", message, fix);
+            } else {
+                report.add(Warning, "settings", message, fix);
+            }
         }
     }
+}
+
+/// The modes that a session gets from the shards even while its statements pass through.
+fn syntax_modes(sql_mode: &str) -> BTreeSet<&str> {
+    sql_mode.split(',').filter(|it| SYNTAX_MODES.contains(it)).collect()
 }
 
 /// Reads the binlog's position and its first event.
