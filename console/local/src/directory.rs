@@ -51,6 +51,8 @@ const ENTRIES: [&str; 18] = [
 ];
 /// The backup subdirectory. It survives a purge, and a new cluster may be created beside it.
 pub(super) const BACKUPS: &str = "backups";
+/// How many levels of the other subdirectories a purge searches for backups.
+const BACKUP_DEPTH_MAX: u32 = 8;
 /// Format version of the cluster directory.
 pub const FORMAT: u32 = 1;
 /// Maximum length in bytes of a Unix socket path, excluding the socket's file name.
@@ -391,6 +393,15 @@ impl ClusterDir {
     /// Deletes everything that Shardline created, and the directory itself if it is then empty.
     /// Returns the names of the remaining entries.
     pub fn purge(self) -> Result<Vec<String>, Failure> {
+        let mut purged = ENTRIES.into_iter().filter(|name| *name != crate::saved::SAVED);
+        if let Some(backup) =
+            purged.find_map(|name| find_backup(&self.path(name), BACKUP_DEPTH_MAX))
+        {
+            let message =
+                format!("{} is a backup or an archive; nothing was deleted", backup.display());
+            return Err(Failure::new(ExitReason::Precondition, message)
+                .hint("move or delete it, then purge again"));
+        }
         if let Some(socket_folder) = self.state()?.and_then(|state| state.socket_folder) {
             // It contains only sockets, so a failure to remove it is harmless.
             fs::remove_dir_all(socket_folder).ok();
@@ -449,6 +460,18 @@ impl ClusterDir {
             .map_err(|error| Failure::new(ExitReason::Failed, error))?;
         crate::account::write_secret(&path, &text).map_err(Failure::from)
     }
+}
+
+/// Finds a directory with a backup or an archive, down to `depth` levels below `path`.
+fn find_backup(path: &Path, depth: u32) -> Option<PathBuf> {
+    if ["manifest.json", "archive.json"].iter().any(|name| path.join(name).is_file()) {
+        return Some(path.to_owned());
+    }
+    let below = depth.checked_sub(1)?;
+    // Deleting a symbolic link leaves its target.
+    let entries = fs::read_dir(path).ok()?.flatten();
+    let mut folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    folders.find_map(|entry| find_backup(&entry.path(), below))
 }
 
 fn file_failure(action: &str, path: &Path, error: &std::io::Error) -> Failure {
@@ -514,6 +537,19 @@ mod tests {
         let mut left = folder.purge().expect("purged");
         left.sort();
         assert_eq!(left, ["notes.new", "notes.sock"]);
+    }
+
+    #[test]
+    fn purge_refuses_to_delete_a_backup() {
+        for file in ["logs/nightly/b1/manifest.json", "shards/archive/archive.json"] {
+            let root = tempfile::tempdir().expect("tempdir");
+            let folder = ClusterDir::open_or_take(root.path()).expect("empty");
+            let path = folder.path(file);
+            fs::create_dir_all(path.parent().expect("a parent")).expect("folder");
+            fs::write(&path, "{}").expect("file");
+            assert_eq!(folder.purge().expect_err(file).reason, ExitReason::Precondition);
+            assert!(path.exists());
+        }
     }
 
     #[test]
