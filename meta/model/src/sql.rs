@@ -60,6 +60,15 @@ pub fn json_types(document: &str) -> String {
     )
 }
 
+/// What stores a negative zero in a `FLOAT`. MariaDB neither prints nor parses one, but rounds this
+/// number to one. It is not equal to the stored value.
+pub const FLOAT_NEGATIVE_ZERO: &str = "-1e-300";
+
+/// Selects a `FLOAT` with all its digits, or [`FLOAT_NEGATIVE_ZERO`].
+pub fn select_float(column: &str) -> String {
+    format!("IF({column} = 0e0 AND ATAN2({column}, -1) < 0, {FLOAT_NEGATIVE_ZERO}, {column} * 1e0)")
+}
+
 /// Selects the text of a JSON column. On MySQL, a NUL byte and its [`json_types`] follow.
 pub fn select_json(column: &str) -> String {
     let types = format!(",_utf8mb4 x'00',{}", json_types(column));

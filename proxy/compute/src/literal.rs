@@ -33,7 +33,7 @@ pub fn write(
             }
             out.extend_from_slice(value);
         }
-        ValueEncoding::Text => push_quoted(out, value),
+        ValueEncoding::Text | ValueEncoding::Float => push_quoted(out, value),
         ValueEncoding::Bytes => {
             out.extend_from_slice(b"_binary");
             push_quoted(out, value);
@@ -78,6 +78,7 @@ pub fn write_field(
         }
         (
             ValueEncoding::Number
+            | ValueEncoding::Float
             | ValueEncoding::Text
             | ValueEncoding::Bytes
             | ValueEncoding::Utf8,

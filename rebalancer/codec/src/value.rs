@@ -63,10 +63,7 @@ impl ColumnCodec {
     /// The expression that selects the quoted `column`, with results in utf8mb4 or binary.
     pub fn select(&self, column: &str) -> String {
         match self {
-            // MariaDB neither prints nor parses a negative zero, but rounds this number to one.
-            Self::Float => {
-                format!("IF({column} = 0e0 AND ATAN2({column}, -1) < 0, -1e-300, {column} * 1e0)")
-            }
+            Self::Float => shardline_model::sql::select_float(column),
             // A server rounds a column when it prints it, but not a product.
             Self::Double => format!("{column} * 1e0"),
             Self::Ordinal => format!("CAST({column} AS UNSIGNED)"),

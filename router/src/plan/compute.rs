@@ -307,6 +307,8 @@ pub enum ValueEncoding {
     Number,
     /// The numeric value of an ENUM, SET or BIT.
     Code,
+    /// A `FLOAT`, in quotes. Its negative zero is stored and compared as different numbers.
+    Float,
     /// ASCII text, in quotes.
     Text,
     /// Bytes in the column's own character set.

@@ -3,7 +3,7 @@
 use crate::{cluster::schema::full_name, error::SqlError};
 use shardline_codec::push_hex;
 use shardline_compute::literal;
-use shardline_model::sql::quote_identifier;
+use shardline_model::sql::{FLOAT_NEGATIVE_ZERO, quote_identifier};
 use shardline_router::plan::{ExactMatch, FetchColumn, KeyColumn, RowDelta, ValueEncoding};
 
 /// The kind of row change.
@@ -170,6 +170,9 @@ fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Resu
 /// Appends a key value for comparison. Strings get the column's character set, so that the column's
 /// collation applies.
 fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
+    if key.column.carried == ValueEncoding::Float && value == Some(FLOAT_NEGATIVE_ZERO.as_bytes()) {
+        return stored(&key.column, Some(b"0"), sql);
+    }
     let (ValueEncoding::Bytes, Some(charset), Some(bytes)) =
         (key.column.carried, &key.charset, value)
     else {

@@ -10,7 +10,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Column, Table},
-    sql::{quote_identifier, select_json},
+    sql::{quote_identifier, select_float, select_json},
 };
 use std::collections::BTreeSet;
 
@@ -142,7 +142,8 @@ fn value_encoding(column: &Column) -> Option<ValueEncoding> {
         "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year"
         | "boolean" | "bool" | "integer" | "numeric" => ValueEncoding::Number,
         "bit" | "enum" | "set" => ValueEncoding::Code,
-        "float" | "double" | "real" | "date" | "datetime" | "time" | "uuid" | "inet4" | "inet6" => {
+        "float" => ValueEncoding::Float,
+        "double" | "real" | "date" | "datetime" | "time" | "uuid" | "inet4" | "inet6" => {
             ValueEncoding::Text
         }
         "timestamp" => ValueEncoding::Timestamp,
@@ -169,8 +170,9 @@ pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String 
 /// Like [`read`], for an expression whose type has this name.
 pub(crate) fn read_as(type_name: &str, column: &FetchColumn, quoted: String) -> String {
     match type_name {
-        // Plain text would round to 6 digits or the declared scale; adding 0 would lose the sign of -0.
-        "float" | "double" | "real" => format!("({quoted}*1e0)"),
+        "float" => select_float(&quoted),
+        // Plain text would round to the declared scale; adding 0 would lose the sign of -0.
+        "double" | "real" => format!("({quoted}*1e0)"),
         "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
         _ if column.carried == ValueEncoding::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
         // Keep the column's character set, regardless of the session's.

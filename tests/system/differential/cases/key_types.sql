@@ -58,6 +58,16 @@ DELETE FROM reading WHERE at = 8 AND level = 2.5;
 SELECT * FROM reading ORDER BY n;
 SELECT n FROM reading WHERE code = 9;
 
+CREATE TABLE signed_zero (id INT, f FLOAT, g FLOAT, code INT, PRIMARY KEY (id, f), UNIQUE KEY code (code)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO signed_zero VALUES (1, -1e-300, -1e-300, 1), (2, 0, 0, 2), (3, -1e-300, 0, 3);
+INSERT INTO signed_zero SELECT id + 10, f, g, code + 10 FROM signed_zero;
+UPDATE signed_zero SET id = id + 100 WHERE id IN (1, 2, 13);
+UPDATE signed_zero SET code = code + 50 ORDER BY code LIMIT 3;
+DELETE FROM signed_zero ORDER BY code DESC LIMIT 1;
+INSERT INTO signed_zero VALUES (7, 1, 1, 13) ON DUPLICATE KEY UPDATE id = id + 1;
+SELECT id, code, ATAN2(f, -1), ATAN2(g, -1) FROM signed_zero ORDER BY id;
+SELECT a.id, ATAN2(b.g, -1) FROM signed_zero a JOIN signed_zero b ON b.code = a.id ORDER BY 1;
+
 CREATE TABLE price (amount DECIMAL(65,30) PRIMARY KEY) /*!999999 SHARD BY RANGE (amount) (VALUES LESS THAN (0) ON s1, VALUES LESS THAN (10) ON s2, VALUES LESS THAN (MAXVALUE) ON s3) */;
 INSERT INTO price VALUES (-0.5), (0), (9.999999999999999999999999), (10), (1e30);
 #! error 1062
