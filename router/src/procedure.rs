@@ -4,9 +4,9 @@
 
 mod anchored;
 mod context;
+mod details;
 mod digits;
 mod integer_expr;
-mod json_types;
 mod kind;
 mod outline;
 pub mod read;
@@ -16,9 +16,9 @@ mod text;
 
 pub use anchored::with_declared_types;
 pub use context::Destination;
+pub use details::{Detail, DetailedColumn, derived_with_details, with_details};
 pub use digits::with_digits;
 pub use integer_expr::IntegerExpr;
-pub use json_types::{derived_with_json_types, with_json_types};
 pub use kind::{Charset, NativeValues, VariableType};
 pub use outline::{Outline, ProgramSql, TransactionControl};
 pub use read::{read, read_call};

@@ -39,6 +39,25 @@ pub struct Conversion {
     pub declared: String,
     /// The SQL mode, which decides how values that do not fit are handled.
     pub sql_mode: String,
+    /// Whether its argument is the Unix time of a `TIMESTAMP`, rather than a value to store.
+    pub takes_unix_time: bool,
+}
+
+impl Conversion {
+    /// Returns the statement that creates the function.
+    pub fn create(&self) -> String {
+        let Self { function, declared, .. } = self;
+        let (parameter, body) = if self.takes_unix_time {
+            let convert = "SET STATEMENT time_zone = '+00:00' FOR SELECT FROM_UNIXTIME(v) INTO t";
+            ("DECIMAL(16,6)", format!("BEGIN DECLARE t {declared}; {convert}; RETURN t; END"))
+        } else {
+            (declared.as_str(), "RETURN v".to_owned())
+        };
+        format!(
+            "CREATE FUNCTION IF NOT EXISTS {function}(v {parameter}) RETURNS {declared} \
+             DETERMINISTIC NO SQL SQL SECURITY INVOKER {body}"
+        )
+    }
 }
 
 /// An error or warning raised in a procedure.

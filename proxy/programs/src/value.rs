@@ -2,6 +2,7 @@
 
 mod charset;
 mod data_type;
+mod instant;
 mod json_type;
 mod literal;
 mod result_format;
@@ -10,6 +11,7 @@ mod tests;
 mod typed;
 
 pub use data_type::{DataType, Storage};
+pub use instant::Instant;
 pub use literal::Value;
 pub use result_format::ResultFormat;
 pub use typed::TypedValue;

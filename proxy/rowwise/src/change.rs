@@ -327,6 +327,35 @@ impl<H: Host> Run<'_, H> {
         self.after_delete(info, rows).await.map(|()| affected)
     }
 
+    /// Sets the `used` columns with `ON UPDATE CURRENT_TIMESTAMP`, as MariaDB does before triggers.
+    async fn show_update_time(
+        &mut self,
+        info: &TableInfo,
+        assignments: &Assignments,
+        used: &[usize],
+        new: &mut Row,
+    ) -> Result<(), H::Failure> {
+        let columns = &info.table.columns;
+        let may_be_set = |at: &usize| {
+            ["timestamp", "datetime"].contains(&columns[*at].type_name())
+                && assignments.iter().all(|it| it.0 != *at)
+        };
+        if !used.iter().any(may_be_set) {
+            return Ok(());
+        }
+        let mut places = self.host.auto_updated_columns(&info.table).await?;
+        places.retain(|at| used.contains(at) && may_be_set(at));
+        let now = |at: &usize| {
+            let digits = columns[*at].column_type.split(['(', ')']).nth(1).unwrap_or_default();
+            format!("NOW({digits})").into_bytes()
+        };
+        let values = self.evaluate(&Vec::from_iter(places.iter().map(now)), "").await?;
+        for (at, value) in places.into_iter().zip(values) {
+            new[at] = Some(value.assigned_to(&columns[at]));
+        }
+        Ok(())
+    }
+
     /// Updates a locked row, firing its triggers. With `fires_if_skipped`, AFTER triggers fire even
     /// for a row that IGNORE skips.
     pub(crate) async fn update(
@@ -354,6 +383,9 @@ impl<H: Host> Run<'_, H> {
             used.extend(info.used(false, RowEvent::Update));
         }
         let mut wanted = self.assign(info, alias, old, &mut assignments, &used).await?;
+        if mode.is_mariadb() {
+            self.show_update_time(info, &assignments, &used, &mut wanted).await?;
+        }
         if generates {
             self.generate(info, &mut wanted).await?;
         }
@@ -434,7 +466,7 @@ impl<H: Host> Run<'_, H> {
         // The literal of such a value could be another one.
         let is_kept = |(at, value): &(usize, Expression)| {
             let name = value.sql.trim_ascii();
-            matches!(old[*at], Some(Value::Ambiguous { .. }))
+            old[*at].as_ref().is_some_and(Value::is_ambiguous)
                 && [&info.quoted(*at), &info.table.columns[*at].name]
                     .iter()
                     .any(|own| name.eq_ignore_ascii_case(own.as_bytes()))

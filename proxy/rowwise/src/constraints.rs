@@ -52,7 +52,11 @@ fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
     let length_max = match value {
         Value::Text(text) => text.chars().count(),
         Value::Binary(bytes) | Value::Encoded { bytes, .. } => bytes.len(),
-        Value::Null | Value::Number(_) | Value::Json(_) | Value::Ambiguous { .. } => return None,
+        Value::Null
+        | Value::Number(_)
+        | Value::Json(_)
+        | Value::Instant(_)
+        | Value::Ambiguous { .. } => return None,
     };
     let is_string = ["char", "varchar", "binary", "varbinary"].contains(&column.type_name());
     let limit: usize = column.column_type.split(['(', ')']).nth(1)?.parse().ok()?;
@@ -260,8 +264,7 @@ impl<H: Host> Run<'_, H> {
             None => Box::pin(self.delete_children(&child, &condition)).await,
             Some(values) => {
                 // The literal of an unchanged part of the key could be another value.
-                let is_kept =
-                    |new: &Value, old| matches!(new, Value::Ambiguous { .. }) && new == old;
+                let is_kept = |new: &Value, old| new.is_ambiguous() && new == old;
                 let assigned = columns.into_iter().zip(values).zip(&keys[0]);
                 let assigned =
                     assigned.filter(|((_, new), old)| !is_kept(new, *old)).map(|it| it.0);

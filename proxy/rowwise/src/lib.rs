@@ -84,6 +84,9 @@ pub trait Host {
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
 
+    /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
+    async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;
+
     /// Whether the isolation level is REPEATABLE READ or higher.
     fn locks_scanned_rows(&self) -> bool;
 

@@ -61,9 +61,8 @@ pub(crate) fn key_of(row: &Row, columns: &[usize]) -> Option<Vec<Value>> {
 
 /// Builds the condition that the columns have one of these keys.
 pub(crate) fn any_key<N: AsRef<str>>(columns: &[N], keys: &[Vec<Value>]) -> String {
-    let is_ambiguous = |value: &Value| matches!(value, Value::Ambiguous { .. });
     if let [column] = columns
-        && !keys.iter().flatten().any(is_ambiguous)
+        && !keys.iter().flatten().any(Value::is_ambiguous)
     {
         let values: Vec<String> = keys.iter().flatten().map(Value::sql).collect();
         return format!("{} IN ({})", quote_identifier(column.as_ref()), values.join(","));
@@ -229,7 +228,7 @@ impl TableInfo {
                 }
                 _ => None,
             };
-            if let Some(exact) = exact {
+            if let Some(exact) = exact.filter(|_| !matches!(row[*at], Some(Value::Instant(_)))) {
                 row[*at] = row[*at].take().map(|printed| ambiguous(printed, exact));
             }
         }

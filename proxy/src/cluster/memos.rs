@@ -68,6 +68,8 @@ impl<K: Ord, V: Clone> Memo<K, V> {
 pub(crate) struct Memos {
     pub(crate) procedures: Memo<TableName, DefinitionRow>,
     pub(crate) functions: Memo<TableName, DefinitionRow>,
+    /// For a time zone and a year, the days since the epoch on which an hour repeats.
+    pub(crate) repeating_days: Memo<(String, i16), Vec<i64>>,
     /// The procedures with loops that have recently finished quickly.
     pub(crate) short_loops: Memo<TableName, ()>,
     /// The tables that have no triggers that the catalog lacks.
@@ -78,6 +80,8 @@ pub(crate) struct Memos {
     pub(crate) valid_writes: Memo<(Option<String>, Vec<u8>), ()>,
     /// The CHECK constraints on a table's columns.
     pub(crate) column_checks: Memo<shardline_model::id::TableId, Vec<String>>,
+    /// The positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
+    pub(crate) auto_updated: Memo<shardline_model::id::TableId, Vec<usize>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

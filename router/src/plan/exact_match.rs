@@ -34,7 +34,11 @@ impl ExactMatch {
 
     /// Selects the Unix time of a TIMESTAMP column if its local time may occur twice, or else NULL.
     pub fn select_instant(column: &str) -> String {
-        let time = format!("UNIX_TIMESTAMP({column})");
+        Self::if_repeated(&format!("UNIX_TIMESTAMP({column})"))
+    }
+
+    /// Selects a Unix time if its local time may occur twice, or else NULL.
+    pub fn if_repeated(time: &str) -> String {
         // Outside these bounds, FROM_UNIXTIME would warn.
         format!(
             "IF({time} BETWEEN 21600 AND 2147462046 AND \

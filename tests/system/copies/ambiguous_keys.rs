@@ -102,9 +102,12 @@ async fn run(
     Ok(results)
 }
 
-async fn compare_with_one_server(keys: &[Key]) -> Result<()> {
+async fn start() -> Result<UpCluster> {
     let zone = [("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")];
-    let cluster = UpCluster::start_with(&["--shards", "2", "--compute", "0"], None, &zone).await?;
+    UpCluster::start_with(&["--shards", "2", "--compute", "0"], None, &zone).await
+}
+
+async fn compare_with_one_server(cluster: &UpCluster, keys: &[Key]) -> Result<()> {
     let mut client = cluster.connect().await?;
     let mut server = cluster.connect_shard("s1").await?;
     let mut differences = Vec::new();
@@ -121,7 +124,19 @@ async fn compare_with_one_server(keys: &[Key]) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_local_times_and_rounded_numbers() -> Result<()> {
-    compare_with_one_server(&KEYS[..2]).await
+    let cluster = start().await?;
+    compare_with_one_server(&cluster, &KEYS[..2]).await?;
+
+    // Triggers, procedures and cascades copy such a time.
+    let (mut client, mut server) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
+    sql::run(&mut client, &["CREATE DATABASE sharded", "USE sharded"]).await?;
+    sql::run(&mut server, &["CREATE DATABASE plain", "USE plain"]).await?;
+    for statement in include_str!("repeated_hour.sql").lines() {
+        let expected = sql::rows(&mut server, statement).await?;
+        let found = sql::rows(&mut client, statement).await?;
+        ensure!(found == expected, "{statement}:\nexpected {expected:?}\nfound    {found:?}");
+    }
+    Ok(())
 }
 
 mod slow {
@@ -159,6 +174,6 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn empty_strings_and_invalid_values() -> Result<()> {
-        compare_with_one_server(&KEYS[2..]).await
+        compare_with_one_server(&start().await?, &KEYS[2..]).await
     }
 }

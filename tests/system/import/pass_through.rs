@@ -13,6 +13,7 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
     let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
     source
         .run(&[
+            "SET GLOBAL local_infile = ON",
             "CREATE DATABASE shop",
             "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)",
             "CREATE TABLE shop.gone (id INT PRIMARY KEY)",

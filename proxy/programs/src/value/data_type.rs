@@ -20,6 +20,8 @@ pub enum Storage {
     Binary,
     /// A document in MySQL's binary JSON.
     Json,
+    /// Its Unix time.
+    Timestamp,
     /// Its literal.
     Other,
 }
@@ -50,6 +52,8 @@ impl<'t> DataType<'t> {
             Storage::Binary
         } else if self.is("json") {
             Storage::Json
+        } else if self.is("timestamp") {
+            Storage::Timestamp
         } else {
             Storage::Other
         }

@@ -1,6 +1,6 @@
 //! Column values, and their SQL literals.
 
-use super::{DataType, charset};
+use super::{DataType, Instant, charset};
 use data_encoding::HEXLOWER;
 use shardline_codec::{push_hex, push_json};
 use shardline_model::{
@@ -32,6 +32,8 @@ pub enum Value {
         /// Its bytes.
         bytes: Vec<u8>,
     },
+    /// A `TIMESTAMP` whose text may denote another moment.
+    Instant(Instant),
     /// A stored key whose literal may denote another value.
     Ambiguous {
         /// What a server prints for it.
@@ -103,10 +105,16 @@ impl Value {
         if let Self::Ambiguous { printed, .. } = self { printed } else { self }
     }
 
+    /// Whether `column = literal` may miss it, or find another value.
+    pub fn is_ambiguous(&self) -> bool {
+        matches!(self, Self::Ambiguous { .. } | Self::Instant(_))
+    }
+
     /// Returns the condition that the quoted `column` has this value. It may be a conjunction.
     pub fn condition(&self, column: &str) -> String {
         match self {
             Self::Ambiguous { exact, .. } => exact.condition(column),
+            Self::Instant(it) => ExactMatch::Instant(it.unix_time.clone()).condition(column),
             _ => format!("{column}={}", self.sql()),
         }
     }
@@ -121,6 +129,7 @@ impl Value {
             Self::Null => return "NULL".to_owned(),
             Self::Number(literal) => return literal.clone(),
             Self::Ambiguous { printed, .. } => return printed.sql(),
+            Self::Instant(instant) => return instant.sql(),
             Self::Text(text) if text.bytes().all(is_plain) => return format!("'{text}'"),
             Self::Binary(bytes) => return format!("x'{}'", HEXLOWER.encode(bytes)),
             Self::Text(text) => push_text(&mut sql, text.as_bytes()),
@@ -138,7 +147,11 @@ impl Value {
     pub fn integer(&self) -> Option<i128> {
         match self {
             Self::Number(text) | Self::Text(text) => text.parse().ok(),
-            Self::Null | Self::Json(_) | Self::Binary(_) | Self::Encoded { .. } => None,
+            Self::Null
+            | Self::Json(_)
+            | Self::Binary(_)
+            | Self::Encoded { .. }
+            | Self::Instant(_) => None,
             Self::Ambiguous { printed, .. } => printed.integer(),
         }
     }
@@ -150,6 +163,11 @@ impl Value {
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
             Self::Json(_) | Self::Ambiguous { .. } => return Some(self.clone()),
+            Self::Instant(instant) => {
+                let declared = DataType::of(&column.column_type);
+                let stored = instant.with_digits(declared.argument(0).unwrap_or(0));
+                return declared.is("timestamp").then_some(Self::Instant(stored));
+            }
             Self::Encoded { charset, .. } => {
                 let is_same =
                     column.collation.as_deref().and_then(charset::of_name) == Some(charset);

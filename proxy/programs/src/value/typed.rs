@@ -1,7 +1,7 @@
 //! A value with its type. Many types have no literal: an `ENUM` is a string or a number, and a
 //! `FLOAT` has 6 digits or 17, depending on where it is used. So each context gets its own SQL.
 
-use super::{DataType, Storage, Value, charset, json_type::JsonType};
+use super::{DataType, Instant, Storage, Value, charset, json_type::JsonType};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::catalog::{Catalog, Column};
@@ -113,7 +113,11 @@ impl TypedValue {
                 (Value::Text(text()), Kind::Temporal("DATE"))
             }
             (_, ColumnType::DateTime | ColumnType::Timestamp) => {
-                (Value::Text(text()), Kind::Temporal("TIMESTAMP"))
+                let instant = Instant::decode(&text());
+                (
+                    instant.map_or_else(|| Value::Text(text()), Value::Instant),
+                    Kind::Temporal("TIMESTAMP"),
+                )
             }
             (_, ColumnType::Time) => (Value::Text(text()), Kind::Temporal("TIME")),
             (_, ColumnType::Json) if bytes.contains(&0) => (Value::Json(text()), Kind::BinaryJson),
@@ -205,8 +209,13 @@ impl TypedValue {
     /// Returns what a destination takes of the value, if that is not its literal.
     pub fn converted(&self, storage: Storage) -> Option<Value> {
         use Storage::{Binary, Json, Number, Text};
+        if let Value::Instant(Instant { local, .. }) = &self.literal {
+            let plain = Self { literal: Value::Text(local.clone()), ..self.clone() };
+            let converted = plain.converted(storage).unwrap_or(plain.literal);
+            return (storage != Storage::Timestamp).then_some(converted);
+        }
         if let Value::Json(selected) = &self.literal
-            && !matches!(storage, Json | Storage::Other)
+            && !matches!(storage, Json | Storage::Timestamp | Storage::Other)
         {
             return selected.split('\0').next().map(|text| Value::Text(text.to_owned()));
         }
@@ -243,6 +252,11 @@ impl TypedValue {
         let value = self.converted(declared.storage()).unwrap_or_else(|| self.literal.clone());
         let fits = match (&value, *plain) {
             (Value::Null, _) => true,
+            (Value::Instant(instant), _) => {
+                return Some(Value::Instant(
+                    instant.with_digits(declared.argument(0).unwrap_or(0)),
+                ));
+            }
             (Value::Json(_), _) => declared.storage() == Storage::Json,
             (Value::Number(text), NativeValues::Integers(least, most)) => {
                 let number = text.parse::<i64>().ok().filter(|it| (least..=most).contains(it))?;
@@ -309,6 +323,7 @@ impl TypedValue {
     pub fn typed(&self) -> String {
         let bare = self.bare();
         match self.kind {
+            _ if matches!(self.literal, Value::Instant(_)) => bare,
             Kind::Unsigned { .. } | Kind::Bit { .. } => format!("CAST({bare} AS UNSIGNED)"),
             Kind::Real { scale: Some(scale), .. } => format!("ROUND({bare},{scale})"),
             Kind::Real { is_float: true, .. } => format!("CAST({bare} AS FLOAT)"),

@@ -5,9 +5,9 @@
 mod calls;
 pub(crate) mod context;
 pub(crate) mod convert;
+pub(crate) mod details;
 mod inline;
 pub(crate) mod inner;
-pub(crate) mod json_types;
 mod pushdown;
 pub(crate) mod subqueries;
 

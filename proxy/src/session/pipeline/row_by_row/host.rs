@@ -2,6 +2,7 @@
 
 use super::{StatementScope, restore_checks, skip_checks};
 use crate::{
+    cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
     execute::{
         Executor, Position,
@@ -12,7 +13,7 @@ use crate::{
     session::{
         Session,
         pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
-        statements::procedure::{ProcedureStepError, inner::Response, json_types::read_typed},
+        statements::procedure::{ProcedureStepError, details::read_typed, inner::Response},
     },
 };
 use shardline_backend::state::SqlLiteral;
@@ -201,6 +202,27 @@ impl Host for SessionHost<'_> {
 
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
         Ok(self.session.exec.shared.sequences.claim(table, highest).await?)
+    }
+
+    async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure> {
+        let (shared, version) =
+            (self.session.exec.shared.clone(), SchemaVersion::of(&self.session.exec.catalog()));
+        if let Some(known) = shared.memos.auto_updated.get(version, &table.id) {
+            return Ok(known);
+        }
+        let sql = format!(
+            "SELECT CAST(column_name AS BINARY) FROM information_schema.columns WHERE table_schema = {} \
+             AND table_name = {} AND extra LIKE '%on update%' LIMIT {}",
+            Value::Text(table.database.clone()).sql(),
+            Value::Text(table.name.clone()).sql(),
+            table.columns.len()
+        );
+        let found = Box::pin(self.session.query_any_shard(sql.as_bytes())).await;
+        let names = found.map_err(ProcedureStepError::Ended)?.rows.into_iter().flatten().flatten();
+        let places =
+            Vec::from_iter(names.filter_map(|it| table.column_index(str::from_utf8(&it).ok()?)));
+        shared.memos.auto_updated.put(version, table.id, places.clone());
+        Ok(places)
     }
 
     fn locks_scanned_rows(&self) -> bool {

@@ -162,6 +162,16 @@ impl Session {
             if let VariableType::Declared { text, .. } = &variable.kind
                 && text.to_ascii_lowercase().starts_with("timestamp")
             {
+                if let Value::Instant(mut instant) = frame.values[at].clone().into_literal() {
+                    let sql = format!("SELECT FROM_UNIXTIME({})", instant.unix_time);
+                    if let Value::Text(local) =
+                        self.exact_value(sql.as_bytes()).await?.into_literal()
+                    {
+                        instant.local = local;
+                        frame.set(at, Value::Instant(instant), self.exec.mode.is_mariadb());
+                    }
+                    continue;
+                }
                 let time = frame.values[at].typed();
                 let sql = format!("SELECT CONVERT_TZ({time}, {old}, @@time_zone)");
                 let moved = self.exact_value(sql.as_bytes()).await?;
@@ -321,16 +331,12 @@ impl Session {
             let connection = distributed.control.connection(shard).await;
             // The connection is never returned to the pool, so its sql_mode cannot leak.
             let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
-            for Conversion { function, declared, sql_mode } in all {
+            for conversion @ Conversion { function, sql_mode, .. } in all {
                 // Creating an existing function would wait for all transactions that use it.
                 if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
                     continue;
                 }
-                let create = format!(
-                    "CREATE FUNCTION IF NOT EXISTS {function}(v {declared}) RETURNS {declared} \
-                     DETERMINISTIC NO SQL SQL SECURITY INVOKER RETURN v"
-                );
-                for sql in [format!("SET SESSION sql_mode = {sql_mode}"), create] {
+                for sql in [format!("SET SESSION sql_mode = {sql_mode}"), conversion.create()] {
                     let made = connection.query(&sql).await;
                     made.map_err(|error| unreachable(&chain(&error)))?;
                 }
@@ -342,7 +348,12 @@ impl Session {
 
 fn conversion_to(declared: String, sql_mode: String) -> Conversion {
     let hash = xxh3_64(format!("{declared}\n{sql_mode}").as_bytes());
-    Conversion { function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"), declared, sql_mode }
+    Conversion {
+        function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"),
+        declared,
+        sql_mode,
+        takes_unix_time: false,
+    }
 }
 
 impl ProcedureStepError {

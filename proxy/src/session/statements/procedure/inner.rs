@@ -205,7 +205,7 @@ impl Session {
         sql: &[u8],
     ) -> Result<TextResult, ProcedureStepError> {
         let format = self.exact_format(sql);
-        super::json_types::read_typed(self, sql, format).await
+        super::details::read_typed(self, sql, format).await
     }
 
     /// Returns the values of a result row.

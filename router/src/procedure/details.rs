@@ -1,30 +1,55 @@
-//! Makes a query also return the types inside its MySQL JSON values, which their text does not show.
+//! Makes a query also return what the text of its values does not show.
 
 use crate::{
     lexer::{SqlMode, TokenKind},
     naming,
     parse::{self, Pieces},
+    plan::ExactMatch,
     planner::{scatter::has_aggregate, shape},
     splice::{Edit, Splicer},
     write_statement::has_side_effects,
 };
 use shardline_model::sql::json_types;
 
-/// Appends an item for each of `columns`: a position in the result, and the qualified name of the
-/// table column that it shows, if any. `None` if the query cannot be extended, or may not run twice.
-pub fn with_json_types(
-    sql: &[u8],
-    mode: SqlMode,
-    columns: &[(usize, Option<String>)],
-) -> Option<Vec<u8>> {
+/// What a value's text does not show.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// The types inside a document of MySQL's JSON.
+    JsonTypes,
+    /// The Unix time of a `TIMESTAMP` whose local time may occur twice.
+    UnixTime,
+}
+
+impl Detail {
+    fn select(self, value: &str) -> String {
+        match self {
+            Self::JsonTypes => json_types(value),
+            Self::UnixTime => ExactMatch::select_instant(value),
+        }
+    }
+}
+
+/// A result column whose detail is wanted.
+#[derive(Clone, Debug)]
+pub struct DetailedColumn {
+    /// Its position in the result.
+    pub at: usize,
+    /// The qualified name of the table column that it shows, if any.
+    pub name: Option<String>,
+    /// What is wanted.
+    pub detail: Detail,
+}
+
+/// Appends an item for each of `columns`. `None` if the query cannot be extended, or may not run twice.
+pub fn with_details(sql: &[u8], mode: SqlMode, columns: &[DetailedColumn]) -> Option<Vec<u8>> {
     let pieces = Pieces::of(sql, mode).ok().filter(|it| !has_side_effects(it))?;
     let shape = shape::of(&pieces).filter(|it| !it.distinct)?;
     let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let numbered = shape.items.iter().take_while(|it| !pieces.is(it.end - 1, TokenKind::Star));
 
     let mut text = Vec::new();
-    for (at, name) in columns {
-        let types = match (numbered.clone().nth(*at), name) {
+    for DetailedColumn { at, name, detail } in columns {
+        let selected = match (numbered.clone().nth(*at), name) {
             (Some(item), _) => {
                 let is_column = matches!(item.len(), 1 | 3 | 5)
                     && item.clone().skip(1).step_by(2).all(|at| pieces.is(at, TokenKind::Dot));
@@ -39,32 +64,36 @@ pub fn with_json_types(
                 .ok()?;
                 let is_nested = has_aggregate(&pieces, item.clone())
                     || item.clone().any(|at| pieces.is_word(at, "SELECT"));
-                if is_nested { of_expression(value) } else { json_types(value) }
+                if is_nested && *detail == Detail::JsonTypes {
+                    of_expression(value)
+                } else {
+                    detail.select(value)
+                }
             }
-            (None, name) => json_types(name.as_deref()?),
+            (None, name) => detail.select(name.as_deref()?),
         };
-        text.extend(format!(",{types} AS json_types_{at} ").into_bytes());
+        text.extend(format!(",{selected} AS `detail {at}` ").into_bytes());
     }
     let edits = vec![Edit { pieces: shape.list_end..shape.list_end, text }];
     Some(Splicer { pieces: &pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }
 
-/// Like [`with_json_types`], for a query of any form that has `width` columns. Its rows may return
+/// Like [`with_details`], for a query of any form that has `width` columns. Its rows may return
 /// in another order.
-pub fn derived_with_json_types(
+pub fn derived_with_details(
     sql: &[u8],
     mode: SqlMode,
     width: usize,
-    columns: &[(usize, Option<String>)],
+    columns: &[DetailedColumn],
 ) -> Option<Vec<u8>> {
     let pieces = Pieces::of(sql, mode).ok().filter(|it| !has_side_effects(it))?;
     let name = |at: usize| format!("`value {at}`");
     let names = Vec::from_iter((0..width).map(name)).join(",");
-    let types = Vec::from_iter(columns.iter().map(|(at, _)| json_types(&name(*at)))).join(",");
+    let details = Vec::from_iter(columns.iter().map(|it| it.detail.select(&name(it.at)))).join(",");
     let query =
         Splicer { pieces: &pieces, edits: Vec::new().into(), params: None }.text(0..pieces.len());
-    let head = format!("WITH `json rows` ({names}) AS (");
-    let tail = format!("\n) SELECT {names},{types} FROM `json rows`");
+    let head = format!("WITH `own rows` ({names}) AS (");
+    let tail = format!("\n) SELECT {names},{details} FROM `own rows`");
     Some([head.as_bytes(), &query, tail.as_bytes()].concat())
 }
 

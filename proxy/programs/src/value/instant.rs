@@ -1,0 +1,112 @@
+//! A `TIMESTAMP` whose local time may occur twice, at the end of daylight saving time. MariaDB copies
+//! it between columns and variables as Unix time, but would read its text as either moment. MySQL
+//! copies the text.
+
+use crate::frame::Conversion;
+use jiff::{
+    civil::{Date, DateTime},
+    tz::Offset,
+};
+use shardline_router::reserved::{CONVERSIONS, OWN_SCHEMA};
+
+/// The most digits in a fraction of a second.
+const DIGITS_MAX: usize = 6;
+const DAY_S: i64 = 86_400;
+
+/// One of the two moments.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Instant {
+    /// Its text in the session's zone.
+    pub local: String,
+    /// Its Unix time.
+    pub unix_time: String,
+}
+
+impl Instant {
+    /// Returns the value that stands for it in a result.
+    pub fn encode(local: &[u8], unix_time: &[u8]) -> Vec<u8> {
+        [local, unix_time].join(&0)
+    }
+
+    /// Reads the result of [`Self::encode`]; `None` for a plain text.
+    pub(super) fn decode(value: &str) -> Option<Self> {
+        let (local, unix_time) = value.split_once('\0')?;
+        Some(Self { local: local.to_owned(), unix_time: unix_time.to_owned() })
+    }
+
+    fn fraction(&self) -> &str {
+        self.local.split_once('.').map_or("", |it| it.1)
+    }
+
+    /// Returns what a `TIMESTAMP(digits)` stores for it.
+    pub(super) fn with_digits(&self, digits: usize) -> Self {
+        let fraction = format!("{:0<digits$.digits$}", self.fraction());
+        let with = |text: &str| {
+            let whole = text.split('.').next().unwrap_or_default();
+            if digits == 0 { whole.to_owned() } else { format!("{whole}.{fraction}") }
+        };
+        Self { local: with(&self.local), unix_time: with(&self.unix_time) }
+    }
+
+    /// Returns an expression that a `TIMESTAMP` column stores as this moment.
+    pub(super) fn sql(&self) -> String {
+        format!("{}({})", function(self.fraction().len()), self.unix_time)
+    }
+
+    /// The functions that its SQL calls, as MariaDB has no literal with an offset.
+    pub fn functions() -> impl Iterator<Item = Conversion> {
+        (0..=DIGITS_MAX).map(|digits| Conversion {
+            function: function(digits),
+            declared: format!("TIMESTAMP({digits})"),
+            sql_mode: "''".to_owned(),
+            takes_unix_time: true,
+        })
+    }
+
+    /// The query for the days around a year on which the session's zone sets its clocks back.
+    pub fn select_repeating_days(year: i16) -> String {
+        let first = Date::new(year, 1, 1).map_or(0, day_of).saturating_sub(2).max(0);
+        let numbers =
+            Vec::from_iter((0..20).map(|it| format!("SELECT {it} n"))).join(" UNION ALL ");
+        format!(
+            "SELECT day FROM (SELECT {first} + 20 * a.n + b.n AS day FROM ({numbers}) a, ({numbers}) b) days \
+             WHERE FROM_UNIXTIME((day + 1) * {DAY_S}) < FROM_UNIXTIME(day * {DAY_S}) + INTERVAL 1 DAY \
+             LIMIT 400"
+        )
+    }
+
+    /// Whether a result column with this name is `NOW()` or a synonym, whose type is `DATETIME` but
+    /// which a `TIMESTAMP` stores as Unix time.
+    pub fn is_current_time(name: &[u8]) -> bool {
+        let letters = name.iter().filter(|it| !it.is_ascii_digit() && !b"() \t\r\n".contains(it));
+        let word = Vec::from_iter(letters.map(u8::to_ascii_uppercase));
+        ["NOW", "CURRENT_TIMESTAMP", "LOCALTIME", "LOCALTIMESTAMP"]
+            .iter()
+            .any(|it| it.as_bytes() == word)
+    }
+
+    /// Returns the Unix time of a local time that the clock showed within minutes of `near`.
+    pub fn unix_time_near(local: &[u8], near: &[u8]) -> Option<String> {
+        const OFFSET_STEP_S: i64 = 900;
+        let local = str::from_utf8(local).ok()?;
+        let (whole, fraction) = local.split_at_checked(local.find('.').unwrap_or(local.len()))?;
+        let as_utc = Offset::UTC.to_timestamp(whole.parse::<DateTime>().ok()?).ok()?.as_second();
+        let near: i64 = str::from_utf8(near).ok()?.split('.').next()?.parse().ok()?;
+        let steps = (as_utc - near + OFFSET_STEP_S / 2).div_euclid(OFFSET_STEP_S);
+        Some(format!("{}{fraction}", as_utc - steps * OFFSET_STEP_S))
+    }
+
+    /// Returns the year of a local time, and its day since the epoch; `None` for the zero date.
+    pub fn year_and_day(local: &[u8]) -> Option<(i16, i64)> {
+        let date: Date = str::from_utf8(local.get(..10)?).ok()?.parse().ok()?;
+        Some((date.year(), day_of(date)))
+    }
+}
+
+fn day_of(date: Date) -> i64 {
+    date.duration_since(Date::constant(1970, 1, 1)).as_secs() / DAY_S
+}
+
+fn function(digits: usize) -> String {
+    format!("{OWN_SCHEMA}.{CONVERSIONS}timestamp{digits}")
+}
