@@ -8,6 +8,7 @@ use shardline_local::{
     ports::{PortRequest, ReservedPorts, SHARD_PORT},
     settings::ServerTuning,
 };
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// Preferred ports.
@@ -60,10 +61,11 @@ pub fn decide(
     let replicas =
         merge_option("--replicas", wishes.replicas, local.and_then(|local| local.replicas))?;
     let compute = merge_option("--compute", wishes.compute, local.and_then(|local| local.compute))?;
+    let replicas_of = local.map(|local| local.replicas_of.clone()).unwrap_or_default();
     let mut state = match old {
         Some(state) => {
             refuse_other_count(count, &state)?;
-            refuse_other_replicas(replicas, &state)?;
+            refuse_other_replicas(replicas, &replicas_of, &state)?;
             refuse_other_compute(compute, &state)?;
             state
         }
@@ -93,7 +95,7 @@ pub fn decide(
                     computes,
                 })
                 .collect();
-            add_replicas(&mut state, replicas.unwrap_or(0));
+            add_replicas(&mut state, replicas.unwrap_or(0), &replicas_of)?;
             state.meta_ports = (0..meta_nodes).map(|n| meta_port + n).collect();
             (state.sql_port, state.console_port) = (SQL_PORT, CONSOLE_PORT);
             state
@@ -154,10 +156,15 @@ fn refuse_other_compute(wanted: Option<u32>, state: &ClusterDirState) -> Result<
     }
 }
 
-fn refuse_other_replicas(wanted: Option<u32>, state: &ClusterDirState) -> Result<(), Failure> {
+fn refuse_other_replicas(
+    wanted: Option<u32>,
+    exceptions: &BTreeMap<String, u8>,
+    state: &ClusterDirState,
+) -> Result<(), Failure> {
     let differs =
         |shard: &&LocalShard| wanted.is_some_and(|wanted| shard.replicas.len() != wanted as usize);
-    match state.shards.iter().filter(|shard| !shard.computes).find(differs) {
+    let is_usual = |shard: &&LocalShard| !shard.computes && !exceptions.contains_key(&shard.name);
+    match state.shards.iter().filter(is_usual).find(differs) {
         Some(shard) => Err(Failure::new(
             ExitReason::Precondition,
             format!(
@@ -171,15 +178,25 @@ fn refuse_other_replicas(wanted: Option<u32>, state: &ClusterDirState) -> Result
     }
 }
 
-fn add_replicas(state: &mut ClusterDirState, count: u32) {
+fn add_replicas(
+    state: &mut ClusterDirState,
+    usual: u32,
+    exceptions: &BTreeMap<String, u8>,
+) -> Result<(), Failure> {
+    let is_known = |name: &&String| state.shards.iter().any(|shard| shard.name == **name);
+    if let Some(name) = exceptions.keys().find(|name| !is_known(name)) {
+        let message = format!("cluster.yaml: local.replicas_of names the unknown shard {name}");
+        return Err(Failure::new(ExitReason::Usage, message));
+    }
     let (mut server_id, port) = (state.free_server_id(), first_server_port(state));
     for shard in state.shards.iter_mut().filter(|shard| !shard.computes) {
-        for number in 1..=count {
+        for number in 1..=exceptions.get(&shard.name).map_or(usual, |count| u32::from(*count)) {
             let name = format!("{}-r{number}", shard.name);
             shard.replicas.push(LocalReplica { name, port, server_id, unsown: false });
             server_id += 1;
         }
     }
+    Ok(())
 }
 
 /// Replaces every port that is in use, except ports that the user specified and those of an
@@ -328,6 +345,23 @@ mod tests {
         assert_eq!(ports.len(), 7);
         assert_eq!(state.data_shard_names(), ["s1", "s2", "s3"]);
         assert!(state.shards[3].name == "c1" && state.shards[3].computes);
+    }
+
+    #[test]
+    fn a_new_cluster_has_the_replicas_of_each_shard() {
+        let parent = tempfile::tempdir().expect("tempdir");
+        let folder = ClusterDir::open_or_take(parent.path()).expect("taken");
+        let decided = |shard: &str, old| {
+            let text = format!(
+                "apiVersion: shardline/v1\nlocal: {{replicas: 1, replicas_of: {{{shard}: 2}}}}\n"
+            );
+            let file = shardline_config::parse(&text, |_| None).expect("valid");
+            decide(&wishes(), Some(&file), &folder, old, &mut ReservedPorts::default())
+        };
+        let state = decided("s2", None).expect("decided");
+        assert_eq!(Vec::from_iter(state.shards.iter().map(|it| it.replicas.len())), [1, 2, 1, 0]);
+        decided("s2", Some(state)).expect("it starts again");
+        assert_eq!(decided("s9", None).expect_err("no such shard").reason, ExitReason::Usage);
     }
 
     #[test]
