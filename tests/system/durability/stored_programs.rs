@@ -193,7 +193,9 @@ mod slow {
         })
         .await?;
         sql::run(&mut server, &["UNLOCK TABLES"]).await?;
-        drop(first.await?);
+        if let Err(error) = first.await? {
+            ensure!(!format!("{error:#}").contains("_shardline"), "{error:#}");
+        }
 
         wait::until("the function works", HANG, || async {
             sql::value(&mut cluster.connect(0).await?, "SELECT d.add_row()").await.map(drop)

@@ -2,7 +2,7 @@
 
 use super::{
     ProcedureStepError,
-    convert::{Cell, as_query},
+    convert::{Cell, as_query, lacks_conversion},
     inner::ROWS_BYTES_MAX,
     subqueries::SubqueryReads,
 };
@@ -51,7 +51,12 @@ impl Session {
         }
         let done = self.run_with_calls(statement, error, catalog).await;
         self.subquery_reads = outer;
-        done
+        done.map_err(|failure| match failure {
+            Failure::Sql(error) if lacks_conversion(&error) => {
+                SqlError::helper_function_missing().into()
+            }
+            failure => failure,
+        })
     }
 
     async fn run_with_calls(
