@@ -13,7 +13,7 @@ use bytes::Bytes;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_model::sql::quote_identifier;
-use shardline_programs::value::{DataType, ResultFormat, TypedValue, Value};
+use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     procedure::{Charset, Part, SqlTemplate, Target, Variable, VariableType, with_digits},
@@ -164,7 +164,7 @@ impl Session {
             {
                 if let Value::Instant(mut instant) = frame.values[at].clone().into_literal() {
                     let sql = format!("SELECT FROM_UNIXTIME({})", instant.unix_time);
-                    if let Value::Text(local) =
+                    if let Value::Text(local) | Value::Instant(Instant { local, .. }) =
                         self.exact_value(sql.as_bytes()).await?.into_literal()
                     {
                         instant.local = local;
