@@ -22,7 +22,7 @@ pub(crate) type Assignments = Vec<(usize, Expression)>;
 pub(crate) type UpdateForm<'a> = (Option<&'a str>, bool);
 
 /// Returns the table with its alias.
-fn reference(info: &TableInfo, alias: Option<&str>) -> String {
+pub(crate) fn reference(info: &TableInfo, alias: Option<&str>) -> String {
     alias.map_or_else(
         || info.name.clone(),
         |alias| format!("{} AS {}", info.name, quote_identifier(alias)),
@@ -327,35 +327,6 @@ impl<H: Host> Run<'_, H> {
         self.after_delete(info, rows).await.map(|()| affected)
     }
 
-    /// Sets the `used` columns with `ON UPDATE CURRENT_TIMESTAMP`, as MariaDB does before triggers.
-    async fn show_update_time(
-        &mut self,
-        info: &TableInfo,
-        assignments: &Assignments,
-        used: &[usize],
-        new: &mut Row,
-    ) -> Result<(), H::Failure> {
-        let columns = &info.table.columns;
-        let may_be_set = |at: &usize| {
-            ["timestamp", "datetime"].contains(&columns[*at].type_name())
-                && assignments.iter().all(|it| it.0 != *at)
-        };
-        if !used.iter().any(may_be_set) {
-            return Ok(());
-        }
-        let mut places = self.host.auto_updated_columns(&info.table).await?;
-        places.retain(|at| used.contains(at) && may_be_set(at));
-        let now = |at: &usize| {
-            let digits = columns[*at].column_type.split(['(', ')']).nth(1).unwrap_or_default();
-            format!("NOW({digits})").into_bytes()
-        };
-        let values = self.evaluate(&Vec::from_iter(places.iter().map(now)), "").await?;
-        for (at, value) in places.into_iter().zip(values) {
-            new[at] = Some(value.assigned_to(&columns[at]));
-        }
-        Ok(())
-    }
-
     /// Updates a locked row, firing its triggers. With `fires_if_skipped`, AFTER triggers fire even
     /// for a row that IGNORE skips.
     pub(crate) async fn update(
@@ -382,10 +353,11 @@ impl<H: Host> Run<'_, H> {
         if fires_if_skipped {
             used.extend(info.used(false, RowEvent::Update));
         }
+        let times = self.update_times(info, alias, old, &mut assignments).await?;
+        let show_times =
+            |row: &mut Row| times.iter().for_each(|(at, it)| row[*at] = Some(it.clone()));
         let mut wanted = self.assign(info, alias, old, &mut assignments, &used).await?;
-        if mode.is_mariadb() {
-            self.show_update_time(info, &assignments, &used, &mut wanted).await?;
-        }
+        show_times(&mut wanted);
         if generates {
             self.generate(info, &mut wanted).await?;
         }
@@ -406,6 +378,9 @@ impl<H: Host> Run<'_, H> {
             Some((outcome, new)) if !(self.ignores && outcome.is_skipped) => (outcome, new),
             _ => return Ok(Outcome::default()),
         };
+        if matches!(outcome.counts, Some((_, 0))) {
+            show_times(&mut new);
+        }
         self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
         Ok(outcome)
     }
@@ -455,7 +430,7 @@ impl<H: Host> Run<'_, H> {
 
     /// Replaces the expressions for the `wanted` columns by their values. Returns the old row with
     /// the values that are known by then.
-    async fn assign(
+    pub(crate) async fn assign(
         &mut self,
         info: &TableInfo,
         alias: Option<&str>,

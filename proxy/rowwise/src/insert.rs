@@ -13,6 +13,7 @@ use shardline_error::SqlError;
 use shardline_model::{catalog::Column, details::RowEvent, sql::quote_identifier};
 use shardline_router::shared_locks::with_shared_locks;
 use shardline_router::write_statement::{Insert, Sql};
+use std::borrow::Cow;
 
 /// The expression for each column of a new row; `None` for its default.
 type NewRow = Vec<Option<Expression>>;
@@ -248,8 +249,10 @@ impl<H: Host> Run<'_, H> {
             wanted = (0..row.len()).collect();
         }
         wanted.sort_unstable();
+        let mut clocks = self.defaulted_clocks(info, row);
         self.resolve(insert, std::slice::from_mut(row), &wanted).await?;
-        self.fire_before_insert(info, row).await?;
+        let assigned = self.fire_before_insert(info, row).await?;
+        clocks.retain(|at| !assigned.contains(at));
         let mut replaced = 0;
         for is_retry in [false, true] {
             while let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
@@ -261,7 +264,7 @@ impl<H: Host> Run<'_, H> {
                 self.returning = returning;
             }
             self.host.savepoint()?;
-            let done = self.write_insert(info, row).await;
+            let done = self.write_insert(info, row, &clocks).await;
             let is_duplicate = match &done {
                 Ok((outcome, _)) => outcome.is_skipped,
                 Err(failure) => H::error_of(failure).is_some_and(|error| error.number == DUPLICATE),
@@ -280,11 +283,24 @@ impl<H: Host> Run<'_, H> {
         Ok((Outcome::default(), false))
     }
 
+    /// Returns the columns that get `DEFAULT CURRENT_TIMESTAMP` and do not identify the row. MySQL must
+    /// fill them itself, as it would read their text in a repeated hour as either moment.
+    fn defaulted_clocks(&self, info: &TableInfo, row: &NewRow) -> Vec<usize> {
+        let is_clock = |at: &usize| {
+            let default = info.table.columns[*at].default.as_deref().unwrap_or_default();
+            row[*at].is_none()
+                && default.starts_with("CURRENT_TIMESTAMP")
+                && !info.locator.contains(at)
+        };
+        (0..row.len()).filter(|at| !self.settings.mode.is_mariadb() && is_clock(at)).collect()
+    }
+
+    /// Returns the columns that the triggers have assigned.
     async fn fire_before_insert(
         &mut self,
         info: &TableInfo,
         row: &mut NewRow,
-    ) -> Result<(), H::Failure> {
+    ) -> Result<Vec<usize>, H::Failure> {
         let mut new = self.known(info, row);
         for (value, column) in new.iter_mut().zip(&info.table.columns).filter(|it| !it.1.generated)
         {
@@ -293,10 +309,11 @@ impl<H: Host> Run<'_, H> {
         if info.used(true, RowEvent::Insert).iter().any(|at| info.table.columns[*at].generated) {
             self.generate(info, &mut new).await?;
         }
-        for at in self.fire(info, (true, RowEvent::Insert), &Row::new(), &mut new).await? {
-            row[at] = new[at].take().map(Expression::from);
+        let assigned = self.fire(info, (true, RowEvent::Insert), &Row::new(), &mut new).await?;
+        for at in &assigned {
+            row[*at] = new[*at].take().map(Expression::from);
         }
-        Ok(())
+        Ok(assigned)
     }
 
     /// Inserts a row and checks its constraints. Also returns the row, unless IGNORE skipped it.
@@ -304,8 +321,11 @@ impl<H: Host> Run<'_, H> {
         &mut self,
         info: &TableInfo,
         row: &NewRow,
+        defaulted: &[usize],
     ) -> Result<(Outcome, Option<Row>), H::Failure> {
-        let sql = insert_sql(info, false, self.ignores, std::slice::from_ref(row));
+        let mut written = Cow::Borrowed(row);
+        defaulted.iter().for_each(|at| written.to_mut()[*at] = None);
+        let sql = insert_sql(info, false, self.ignores, std::slice::from_ref(&*written));
         let outcome = self.host.write(&sql).await?;
         if outcome.affected == 0 {
             return Ok((outcome, None));

@@ -22,6 +22,7 @@ mod same_key;
 mod source_columns;
 mod sql;
 pub mod trigger;
+mod update_time;
 
 pub use constraints::no_parent;
 pub use local_parents::has_local_parents;

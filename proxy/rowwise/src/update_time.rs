@@ -1,0 +1,80 @@
+//! What triggers see of a column with `ON UPDATE CURRENT_TIMESTAMP`. MariaDB always shows them the
+//! current time. MySQL shows it to BEFORE triggers only if the statement changes the row.
+
+use crate::{
+    Host, Run, Value,
+    change::{Assignments, reference},
+    row::{Row, TableInfo},
+};
+use shardline_model::details::RowEvent;
+
+impl<H: Host> Run<'_, H> {
+    /// Returns the columns that show the current time to the triggers of a row, with their values.
+    pub(crate) async fn update_times(
+        &mut self,
+        info: &TableInfo,
+        alias: Option<&str>,
+        old: &Row,
+        assignments: &mut Assignments,
+    ) -> Result<Vec<(usize, Value)>, H::Failure> {
+        let (columns, is_mariadb) = (&info.table.columns, self.settings.mode.is_mariadb());
+        let mut used = info.used(true, RowEvent::Update);
+        if is_mariadb {
+            used.extend(info.used(false, RowEvent::Update));
+        }
+        used.retain(|at| {
+            ["timestamp", "datetime"].contains(&columns[*at].type_name())
+                && assignments.iter().all(|it| it.0 != *at)
+        });
+        if used.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let mut places = self.host.auto_updated_columns(&info.table).await?;
+        places.retain(|at| used.contains(at));
+        if places.is_empty()
+            || !(is_mariadb || self.changes_row(info, alias, old, assignments).await?)
+        {
+            return Ok(Vec::new());
+        }
+        let now = |at: &usize| {
+            let digits = columns[*at].column_type.split(['(', ')']).nth(1).unwrap_or_default();
+            format!("NOW({digits})").into_bytes()
+        };
+        let values = self.evaluate(&Vec::from_iter(places.iter().map(now)), "").await?;
+        let stored =
+            places.into_iter().zip(values).map(|(at, it)| (at, it.assigned_to(&columns[at])));
+        Ok(stored.collect())
+    }
+
+    /// Evaluates the assignments, and returns whether one gives its column another value.
+    async fn changes_row(
+        &mut self,
+        info: &TableInfo,
+        alias: Option<&str>,
+        old: &Row,
+        assignments: &mut Assignments,
+    ) -> Result<bool, H::Failure> {
+        let assigned = Vec::from_iter(assignments.iter().map(|it| it.0));
+        let new = self.assign(info, alias, old, assignments, &assigned).await?;
+        let is_same = |at: &usize| {
+            let (column, name) = (&info.table.columns[*at], info.quoted(*at));
+            let value =
+                Value::cast(new[*at].as_ref().filter(|it| !it.is_ambiguous())?.sql(), column);
+            let bytes = |text: &str| format!("CAST(CONVERT({text} USING utf8mb4) AS BINARY)");
+            let is_text =
+                column.collation.is_some() && !["enum", "set"].contains(&column.type_name());
+            let (left, right) = if is_text { (bytes(&name), bytes(&value)) } else { (name, value) };
+            Some(format!("{left}<=>{right}").into_bytes())
+        };
+        let from = format!(
+            " FROM {} WHERE {}{} FOR UPDATE",
+            reference(info, alias),
+            info.locate(&[old]),
+            info.limit()
+        );
+        let same =
+            self.evaluate(&Vec::from_iter(assigned.iter().filter_map(is_same)), &from).await?;
+        Ok(same.into_iter().any(|it| it.into_literal().integer() != Some(1)))
+    }
+}
