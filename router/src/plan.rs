@@ -15,7 +15,7 @@ pub use account::{AccountOptions, AccountStatement, Login, LoginMethod, Password
 pub use compute::{
     AliasedCopies, CallArgument, Compute, DERIVED_TABLE, Fetch, FetchColumn, FullCopyLocation,
     FunctionCall, KeyedColumn, MergedGroupsTable, ReferenceScan, SemiJoinSource, TempTableSpec,
-    TopRows, UncorrelatedSubquery, ValueEncoding,
+    TopRows, UncorrelatedSubquery,
 };
 pub use exact_match::ExactMatch;
 pub use lookup::{IndexRoute, KeyLiteral, KeyOwner, SemiJoinFilter, timestamp_condition};
@@ -27,6 +27,7 @@ pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
     ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,
 };
+pub use shardline_value::ColumnCodec;
 pub use staged_write::{
     ConflictProbe, Conflicts, FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite,
 };

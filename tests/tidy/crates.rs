@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 51] = [
+const ALLOWED: [(&str, &str); 52] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -15,12 +15,13 @@ const ALLOWED: [(&str, &str); 51] = [
     ("binlog", ""),
     ("lexer", "model"),
     ("syntax", "model lexer"),
-    ("router", "model lexer syntax"),
+    ("value", "model binlog"),
+    ("router", "model lexer syntax value"),
     ("txn", "model"),
     ("repair", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
-    ("compute", "model codec router syntax"),
+    ("compute", "model router syntax"),
     ("ddl", "model lexer router error syntax"),
     ("results", "model wire router backend error"),
     ("programs", "model wire codec router backend error results"),
@@ -28,7 +29,7 @@ const ALLOWED: [(&str, &str); 51] = [
     ("meta-client", "base model"),
     ("meta", BASE),
     ("mysql", "BASE wire binlog"),
-    ("codec", "model lexer binlog mysql syntax"),
+    ("codec", "model lexer binlog mysql syntax value"),
     ("replicate", "BASE binlog mysql codec lexer syntax"),
     ("cdc", "BASE lexer binlog mysql"),
     ("cdc-merger", "BASE binlog mysql cdc"),

@@ -152,6 +152,7 @@ impl Frame {
                 (ValueForm::Bare, storage) => storage
                     .and_then(|it| value.converted(it))
                     .map_or_else(|| value.bare(), |it| it.sql()),
+                (ValueForm::UnixTime, _) => value.unix_time(),
                 (_, Some(storage)) => value.assigned(storage),
                 (ValueForm::Typed, _) => value.typed(),
                 (ValueForm::Number, _) => value.operand(),

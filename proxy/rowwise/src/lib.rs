@@ -209,7 +209,7 @@ impl<'r, H: Host> Run<'r, H> {
             let arguments = program.variables.iter().map(|variable| {
                 let row = if variable.is_new { &*new } else { old };
                 let value = row.get(variable.column).and_then(Option::as_ref);
-                let value = value.map_or(Value::Null, |it| it.printed().clone());
+                let value = value.cloned().unwrap_or(Value::Null);
                 // Before a row is stored, its values may not have their columns' types yet.
                 let is_stored = !variable.is_new || (!is_before && info.has_primary_key());
                 Argument { value, is_stored, ignores_errors: self.ignores }

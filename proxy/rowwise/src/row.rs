@@ -109,9 +109,20 @@ impl TableInfo {
             let has_type = |at: &usize| types.contains(&table.columns[*at].type_name());
             needed.iter().copied().filter(has_type).collect()
         };
-        let ambiguous = keys_of_type(["timestamp", "enum", "set"]);
+        let mut ambiguous = keys_of_type(["timestamp", "enum", "set"]);
         let mut rejected_dates = keys_of_type(["date", "datetime", "timestamp"]);
         rejected_dates.retain(|_| !settings.mode.is_mariadb());
+
+        // MariaDB's values carry their Unix time already.
+        for program in
+            programs.iter().filter(|it| !settings.mode.is_mariadb() && it.reads_unix_time())
+        {
+            for at in program.variables.iter().map(|it| it.column) {
+                if table.columns[at].type_name() == "timestamp" && !ambiguous.contains(&at) {
+                    ambiguous.push(at);
+                }
+            }
+        }
 
         needed.extend(programs.iter().flat_map(|it| &it.variables).map(|it| it.column));
         let mut variables = programs.iter().flat_map(|it| &it.variables);

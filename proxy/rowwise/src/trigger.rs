@@ -69,4 +69,10 @@ impl TriggerProgram {
             format!("PROCEDURE {} ({}) ", quote_identifier(&trigger.name), parameters.join(", "));
         Self { text: [head.as_bytes(), &body].concat(), variables }
     }
+
+    /// Whether it may call `UNIX_TIMESTAMP`.
+    pub(crate) fn reads_unix_time(&self) -> bool {
+        const NAME: &[u8] = b"UNIX_TIMESTAMP";
+        self.text.windows(NAME.len()).any(|it| it.eq_ignore_ascii_case(NAME))
+    }
 }

@@ -6,12 +6,12 @@ mod shown;
 use crate::{
     ColumnCodec, Query, ReadError,
     query::{Row, bytes, text},
-    value::{NOT_ASCII, is_utf8},
 };
 use data_encoding::HEXLOWER;
 use shardline_binlog::undo::Generated;
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{Column, ShownTable};
+use shardline_value::{NOT_ASCII, is_utf8};
 use shown::PrintedTable;
 use std::ops::Range;
 

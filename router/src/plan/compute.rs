@@ -6,6 +6,7 @@ use super::{
 };
 use shardline_model::global_index::GlobalIndex;
 use shardline_model::{catalog::Column, id::ShardId, key::Literal, sql::quote_identifier};
+use shardline_value::ColumnCodec;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -297,26 +298,5 @@ pub struct FetchColumn {
     /// The column name.
     pub name: String,
     /// How its values are encoded.
-    pub carried: ValueEncoding,
-}
-
-/// How a value is read from a shard and written as a literal for another server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueEncoding {
-    /// A number, copied verbatim.
-    Number,
-    /// The numeric value of an ENUM, SET or BIT.
-    Code,
-    /// A `FLOAT`, in quotes. Its negative zero is stored and compared as different numbers.
-    Float,
-    /// ASCII text, in quotes.
-    Text,
-    /// Bytes in the column's own character set.
-    Bytes,
-    /// UTF-8 text.
-    Utf8,
-    /// MySQL's JSON, as UTF-8 text. Only an SQL literal keeps all digits of its numbers.
-    Json,
-    /// Unix time in seconds, with a fraction; 0 is the zero date.
-    Timestamp,
+    pub codec: ColumnCodec,
 }

@@ -79,7 +79,7 @@ pub(super) fn key_of(table: &Table) -> Option<(Vec<(String, KeyLiteral)>, String
     for name in &primary_key(table)?.columns {
         let column = table.column(name)?;
         let fetched = all.iter().find(|one| one.name == column.name)?;
-        reads += &format!(",{}", columns::read(table, fetched, ""));
+        reads += &format!(",{}", columns::read(fetched, ""));
         key.push((column.name.clone(), key_literal(column)?));
     }
     Some((key, reads))

@@ -331,7 +331,7 @@ impl<'a> StagedCopies<'a> {
         let database = quote_identifier(&table.database);
         let kept = quote_identifier(&format!("_shardline_before_{number}"));
         let pair = |column: &FetchColumn| {
-            let read = |prefix| columns::read(table, column, prefix);
+            let read = |prefix| columns::read(column, prefix);
             format!("{}<=>{}", read("a."), read("b."))
         };
         let same = |wanted: bool| {
@@ -374,7 +374,7 @@ impl<'a> StagedCopies<'a> {
         // A server copies a SET as text, which loses an empty member.
         let value =
             |column: &FetchColumn| match self.table.column(&column.name).map(|it| it.type_name()) {
-                Some("set") => columns::read(self.table, column, ""),
+                Some("set") => columns::read(column, ""),
                 _ => quote_identifier(&column.name),
             };
         let values = self.columns.iter().map(value).collect::<Vec<_>>().join(",");
@@ -382,7 +382,7 @@ impl<'a> StagedCopies<'a> {
     }
 
     fn reads(&self, prefix: &str, columns: &[FetchColumn]) -> String {
-        let each = columns.iter().map(|column| columns::read(self.table, column, prefix));
+        let each = columns.iter().map(|column| columns::read(column, prefix));
         each.collect::<Vec<_>>().join(",")
     }
 

@@ -15,6 +15,7 @@ fn shown(text: &SqlTemplate) -> String {
             variable,
             ValueForm::Typed | ValueForm::Number | ValueForm::Text | ValueForm::Json,
         ) => format!("<{variable} typed>"),
+        Part::Value(variable, ValueForm::UnixTime) => format!("<{variable} as Unix time>"),
         Part::Value(variable, ValueForm::Shown) => format!("<{variable} shown>"),
         Part::Value(variable, ValueForm::Sorted) => format!("<{variable} sorted>"),
     };

@@ -56,6 +56,8 @@ pub enum ValueForm {
     Text,
     /// An argument of a function that builds JSON.
     Json,
+    /// A whole call of `UNIX_TIMESTAMP`, whose argument is the variable.
+    UnixTime,
 }
 
 impl SqlTemplate {
@@ -240,6 +242,16 @@ fn extraction(pieces: &Pieces<'_>, index: usize) -> Option<(&'static str, &'stat
     }
 }
 
+/// The call of `UNIX_TIMESTAMP` whose argument is the variable at `index`.
+fn unix_time_call(pieces: &Pieces<'_>, index: usize) -> Option<Range<usize>> {
+    let name = index.checked_sub(2)?;
+    let is_call = pieces.is_word(name, "UNIX_TIMESTAMP")
+        && !pieces.is(name.wrapping_sub(1), TokenKind::Dot)
+        && pieces.is(index - 1, TokenKind::LeftParen)
+        && pieces.is(index + 1, TokenKind::RightParen);
+    is_call.then_some(name..index + 2)
+}
+
 fn place(expr: &Expr) -> Option<usize> {
     match expr {
         Expr::Identifier(name) => piece_of(&name.span),
@@ -306,9 +318,12 @@ impl VariableFinder<'_> {
                 .copied()
                 .filter(|_| form != ValueForm::Shown)
                 .unwrap_or(form);
-            let start = pieces.start_of(index);
+            let call = unix_time_call(pieces, index);
+            let form = if call.is_some() { ValueForm::UnixTime } else { form };
+            let replaced = call.unwrap_or(index..index + 1);
+            let start = pieces.start_of(replaced.start);
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
-            copied = pieces.end_of(index + 1);
+            copied = pieces.end_of(replaced.end);
             let extraction = extraction(pieces, index);
             sql.extend(extraction.iter().flat_map(|(before, _)| before.bytes()));
             parts.push(Part::Sql(std::mem::take(&mut sql)));

@@ -1,7 +1,7 @@
 //! Tests of the order in which tables are fetched.
 
 use super::*;
-use shardline_router::plan::{FetchColumn, KeyLiteral, TableName, ValueEncoding};
+use shardline_router::plan::{ColumnCodec, FetchColumn, KeyLiteral, TableName};
 
 const HEAD: &str = "SELECT `k`,`o` FROM `t`";
 
@@ -29,7 +29,7 @@ fn portion(rest: &str, semi_join: &[(&str, ScanId, usize)]) -> ReferenceScan {
 }
 
 fn fetch(scans: Vec<ReferenceScan>) -> Fetch {
-    let column = |name: &str| FetchColumn { name: name.into(), carried: ValueEncoding::Number };
+    let column = |name: &str| FetchColumn { name: name.into(), codec: ColumnCodec::Number };
     let table = TableName { database: "d".into(), table: "t".into() };
     Fetch { scans, head: HEAD.len(), ..Fetch::of_columns(table, vec![column("k"), column("o")]) }
 }

@@ -105,6 +105,12 @@ impl Value {
         if let Self::Ambiguous { printed, .. } = self { printed } else { self }
     }
 
+    /// Like [`Self::printed`], by value.
+    #[must_use]
+    pub fn into_printed(self) -> Self {
+        if let Self::Ambiguous { printed, .. } = self { *printed } else { self }
+    }
+
     /// Whether `column = literal` may miss it, or find another value.
     pub fn is_ambiguous(&self) -> bool {
         matches!(self, Self::Ambiguous { .. } | Self::Instant(_))

@@ -7,6 +7,7 @@ use shardline_backend::state::SqlLiteral;
 use shardline_model::catalog::{Catalog, Column};
 use shardline_router::{
     lexer::SqlMode,
+    plan::ExactMatch,
     procedure::{Charset, NativeValues, VariableType},
 };
 use shardline_wire::{
@@ -29,6 +30,8 @@ pub struct TypedValue {
     collation: Option<String>,
     /// The type that MySQL's JSON functions would record, if no literal has it.
     json_type: Option<JsonType>,
+    /// The Unix time of a stored `TIMESTAMP` whose text may denote another moment.
+    unix_time: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +68,7 @@ enum Kind {
 
 impl From<Value> for TypedValue {
     fn from(literal: Value) -> Self {
-        Self { literal, kind: Kind::Literal, collation: None, json_type: None }
+        Self { literal, kind: Kind::Literal, collation: None, json_type: None, unix_time: None }
     }
 }
 
@@ -136,11 +139,16 @@ impl TypedValue {
                 )
             }
         };
-        Self { literal, kind, collation: None, json_type: None }
+        Self { kind, ..literal.into() }
     }
 
     /// Returns the value of a variable, given a literal that it stores unchanged.
     pub fn of_variable(literal: Value, variable: &VariableType, is_mariadb: bool) -> Self {
+        let unix_time = match &literal {
+            Value::Ambiguous { exact: ExactMatch::Instant(time), .. } => Some(time.clone()),
+            _ => None,
+        };
+        let literal = literal.into_printed();
         let VariableType::Declared { text, charset, .. } = variable else { return literal.into() };
         let declared = DataType::of(text);
         let length = declared.argument(0);
@@ -175,7 +183,8 @@ impl TypedValue {
             Charset::Written { collation } => collation.clone(),
             Charset::None | Charset::Database => None,
         };
-        Self { literal, kind, collation, json_type: JsonType::of(declared).filter(|_| !is_mariadb) }
+        let json_type = JsonType::of(declared).filter(|_| !is_mariadb);
+        Self { literal, kind, collation, json_type, unix_time }
     }
 
     /// Gives a string a collation.
@@ -341,6 +350,15 @@ impl TypedValue {
             Kind::Member(number) => number.to_string(),
             Kind::Real { is_float: true, .. } => self.bare(),
             _ => self.typed(),
+        }
+    }
+
+    /// Returns an expression for its `UNIX_TIMESTAMP()`.
+    pub fn unix_time(&self) -> String {
+        match &self.unix_time {
+            // A bare number could be taken for a column's position.
+            Some(time) => format!("({time} + 0)"),
+            None => format!("UNIX_TIMESTAMP({})", self.typed()),
         }
     }
 

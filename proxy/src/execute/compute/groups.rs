@@ -9,7 +9,7 @@ use crate::{
     execute::{Executor, answer::Protocol},
 };
 use shardline_backend::state::{Names, SessionState, StateError};
-use shardline_router::plan::{DERIVED_TABLE, Fetch, FetchColumn, MergedGroupsTable, ValueEncoding};
+use shardline_router::plan::{ColumnCodec, DERIVED_TABLE, Fetch, FetchColumn, MergedGroupsTable};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
     value::ColumnType,
@@ -99,7 +99,8 @@ fn all_shown(state: &SessionState) -> Result<Names, StateError> {
 
 /// Derives a column of the temporary table from the shards' column definition.
 fn column(definition: &ColumnDefinition) -> FetchColumn {
-    let carried = match definition.kind {
+    let utf8 = || ColumnCodec::String("utf8mb4".to_owned());
+    let codec = match definition.kind {
         ColumnType::Tiny
         | ColumnType::Short
         | ColumnType::Int24
@@ -107,8 +108,8 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::LongLong
         | ColumnType::Year
         | ColumnType::Decimal
-        | ColumnType::NewDecimal => ValueEncoding::Number,
-        ColumnType::Json => ValueEncoding::Utf8,
+        | ColumnType::NewDecimal => ColumnCodec::Number,
+        ColumnType::Json => utf8(),
         ColumnType::String
         | ColumnType::VarString
         | ColumnType::VarChar
@@ -120,7 +121,7 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::Set
             if definition.charset != BINARY_CHARSET =>
         {
-            ValueEncoding::Utf8
+            utf8()
         }
         ColumnType::Float
         | ColumnType::Double
@@ -131,8 +132,8 @@ fn column(definition: &ColumnDefinition) -> FetchColumn {
         | ColumnType::DateTime
         | ColumnType::DateTime2
         | ColumnType::Timestamp
-        | ColumnType::Timestamp2 => ValueEncoding::Text,
-        _ => ValueEncoding::Bytes,
+        | ColumnType::Timestamp2 => ColumnCodec::Printed,
+        _ => ColumnCodec::String("binary".to_owned()),
     };
-    FetchColumn { name: String::from_utf8_lossy(&definition.name).into_owned(), carried }
+    FetchColumn { name: String::from_utf8_lossy(&definition.name).into_owned(), codec }
 }

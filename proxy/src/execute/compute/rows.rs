@@ -6,7 +6,6 @@ use crate::{
     error::{SqlError, failure::Failure},
 };
 use bytes::Bytes;
-use shardline_compute::literal;
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::Fetch;
 use shardline_wire::{command::Command, row::TextRow};
@@ -33,14 +32,14 @@ impl ComputeConnection {
             let written = match as_line {
                 true => {
                     self.batch.extend_from_slice(if number > 0 { b"\t" } else { b"" });
-                    literal::write_field(column.carried, value, &mut self.batch)
+                    column.codec.push_field(&mut self.batch, value)
                 }
                 false => {
                     self.batch.push(if number > 0 { b',' } else { b'(' });
-                    literal::write(column.carried, value, &mut self.batch)
+                    column.codec.push_fetched(&mut self.batch, value)
                 }
             };
-            written.map_err(|error| SqlError::internal(error.to_string()))?;
+            written.map_err(SqlError::internal)?;
         }
         if values.next().is_some() {
             return Err(unreadable());

@@ -20,7 +20,7 @@ use shardline_model::{
     id::{Epoch, ShardId},
     sql::quote_identifier,
 };
-use shardline_router::plan::{Compute, Fetch, FetchColumn, ValueEncoding};
+use shardline_router::plan::{ColumnCodec, Compute, Fetch, FetchColumn};
 use std::{
     mem,
     time::{Duration, Instant},
@@ -281,9 +281,7 @@ impl ComputeConnection {
     /// Starts loading a table, choosing LOAD DATA or INSERT from the estimated `rows`. With
     /// `may_repeat`, rows that the table already has are skipped.
     pub(super) fn begin(&mut self, fetch: &Fetch, rows: f64, may_repeat: bool) {
-        let fits = |column: &FetchColumn| {
-            !matches!(column.carried, ValueEncoding::Code | ValueEncoding::Json)
-        };
+        let fits = |column: &FetchColumn| column.codec.fits_field();
         let as_file = self.takes_files && rows >= MANY_ROWS && fetch.columns.iter().all(fits);
         self.load = as_file.then(|| load_sql(fetch));
         self.lines = (!may_repeat).then_some(0);
@@ -358,7 +356,7 @@ impl ComputeConnection {
 /// Whether every value of these columns can be stored in strict SQL mode. An ENUM may hold the
 /// error value (index 0), which only non-strict modes store.
 pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
-    columns.iter().all(|column| column.carried != ValueEncoding::Code)
+    columns.iter().all(|column| column.codec != ColumnCodec::Ordinal)
 }
 
 /// Returns the LOAD DATA statement for a table.

@@ -2,9 +2,8 @@
 
 use crate::{cluster::schema::full_name, error::SqlError};
 use shardline_codec::push_hex;
-use shardline_compute::literal;
 use shardline_model::sql::{FLOAT_NEGATIVE_ZERO, quote_identifier};
-use shardline_router::plan::{ExactMatch, FetchColumn, KeyColumn, RowDelta, ValueEncoding};
+use shardline_router::plan::{ColumnCodec, ExactMatch, FetchColumn, KeyColumn, RowDelta};
 
 /// The kind of row change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,15 +142,15 @@ pub(super) fn condition_in_session<'v>(
         separator = " AND ";
         let value = next(&mut values)?;
         let name = quote_identifier(&key.column.name);
-        let exact = match key.column.carried {
-            ValueEncoding::Timestamp => value.and_then(ExactMatch::of_timestamp),
-            ValueEncoding::Text => value.and_then(ExactMatch::of_date),
+        let exact = match key.column.codec {
+            ColumnCodec::Timestamp => value.and_then(ExactMatch::of_timestamp),
+            ColumnCodec::Printed => value.and_then(ExactMatch::of_date),
             _ => None,
         };
-        match (exact, key.column.carried, value) {
+        match (exact, &key.column.codec, value) {
             (Some(exact), ..) => sql.extend_from_slice(exact.condition(&name).as_bytes()),
             // The session may read backslashes and empty strings otherwise.
-            (None, ValueEncoding::Bytes, Some(bytes)) => {
+            (None, ColumnCodec::String(_), Some(bytes)) => {
                 sql.extend_from_slice(format!("{name}=").as_bytes());
                 push_hex(sql, key.charset.as_deref().unwrap_or("binary"), bytes);
             }
@@ -163,18 +162,17 @@ pub(super) fn condition_in_session<'v>(
 }
 
 fn stored(column: &FetchColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
-    let written = literal::write_in_any_zone(column.carried, value, sql);
-    written.map_err(|error| SqlError::internal(error.to_string()))
+    column.codec.push_fetched_in_any_zone(sql, value).map_err(SqlError::internal)
 }
 
 /// Appends a key value for comparison. Strings get the column's character set, so that the column's
 /// collation applies.
 fn compared(key: &KeyColumn, value: Option<&[u8]>, sql: &mut Vec<u8>) -> Result<(), SqlError> {
-    if key.column.carried == ValueEncoding::Float && value == Some(FLOAT_NEGATIVE_ZERO.as_bytes()) {
+    if key.column.codec == ColumnCodec::Float && value == Some(FLOAT_NEGATIVE_ZERO.as_bytes()) {
         return stored(&key.column, Some(b"0"), sql);
     }
-    let (ValueEncoding::Bytes, Some(charset), Some(bytes)) =
-        (key.column.carried, &key.charset, value)
+    let (ColumnCodec::String(_), Some(charset), Some(bytes)) =
+        (&key.column.codec, &key.charset, value)
     else {
         return stored(&key.column, value, sql);
     };

@@ -7,7 +7,7 @@ use crate::{
 };
 use shardline_backend::state::SessionState;
 use shardline_model::sql::quote_identifier;
-use shardline_router::plan::{StagedWrite, ValueEncoding};
+use shardline_router::plan::{ColumnCodec, StagedWrite};
 
 /// Whether the statement changes a table with such a column. MariaDB computes it for DELETE too.
 pub(super) fn matters(plan: &StagedWrite) -> bool {
@@ -51,7 +51,7 @@ pub(super) async fn check_writable(
             ),
             (None, None) => continue,
         };
-        for column in columns.into_iter().filter(|it| it.carried == ValueEncoding::Timestamp) {
+        for column in columns.into_iter().filter(|it| it.codec == ColumnCodec::Timestamp) {
             let name = quote_identifier(&column.name);
             let sql = format!(
                 "SELECT 1 FROM {rows} WHERE UNIX_TIMESTAMP({name}) <> UNIX_TIMESTAMP(CONCAT({name})) LIMIT 1"

@@ -151,13 +151,13 @@ impl Executor {
         let Some(lock) = self.sources.lock_at(source) else {
             return self.connection_outside_transaction(source).await;
         };
-        let resumes = std::mem::take(&mut lock.suspends_autocommit);
         let Some(mut connection) = lock.keeper.take() else {
             self.check_source_locks()?;
             let what =
                 "the statement needs the connection that holds its table locks twice at once";
             return Err(SqlError::not_supported(what, "run UNLOCK TABLES first").into());
         };
+        let resumes = std::mem::take(&mut lock.suspends_autocommit);
         if resumes && let Err(error) = connection.query_ok(b"SET autocommit = 1").await {
             connection.poison();
             return Err(self.lost(source, Access::READ, error).await);

@@ -5,12 +5,12 @@ use crate::{
     bind::same_name,
     lexer::TokenKind,
     parse::Pieces,
-    plan::{FetchColumn, Refusal, ValueEncoding},
+    plan::{ColumnCodec, FetchColumn, Refusal},
     planner::shape::QUANTIFIERS,
 };
 use shardline_model::{
     catalog::{Column, Table},
-    sql::{quote_identifier, select_float, select_json},
+    sql::quote_identifier,
 };
 use std::collections::BTreeSet;
 
@@ -108,7 +108,9 @@ pub(crate) fn zone_dependent(table: &Table) -> Vec<&Column> {
 }
 
 pub(crate) fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {
-    let carried = value_encoding(column).ok_or_else(|| {
+    // A string of an unknown character set is fetched and written as bytes, as one of latin1 is.
+    let collation = column.collation.as_deref().unwrap_or("latin1");
+    let codec = ColumnCodec::of_type(&column.column_type, collation).ok_or_else(|| {
         Refusal::not_supported(
             format!(
                 "column '{}' of '{}' has type {}, which cannot be copied between servers",
@@ -117,7 +119,7 @@ pub(crate) fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn
             "omit the column, or add a shard key value to the WHERE clause",
         )
     })?;
-    Ok(FetchColumn { name: column.name.clone(), carried })
+    Ok(FetchColumn { name: column.name.clone(), codec })
 }
 
 /// All non-generated columns of a table.
@@ -136,52 +138,11 @@ fn needs_value(column: &Column) -> bool {
         && ["geom", "point", "linestring", "polygon"].iter().any(|part| kind(column).contains(part))
 }
 
-/// The encoding of a column's values; `None` if the type is not known to round-trip.
-fn value_encoding(column: &Column) -> Option<ValueEncoding> {
-    Some(match kind(column) {
-        "tinyint" | "smallint" | "mediumint" | "int" | "bigint" | "decimal" | "year"
-        | "boolean" | "bool" | "integer" | "numeric" => ValueEncoding::Number,
-        "bit" | "enum" | "set" => ValueEncoding::Code,
-        "float" => ValueEncoding::Float,
-        "double" | "real" | "date" | "datetime" | "time" | "uuid" | "inet4" | "inet6" => {
-            ValueEncoding::Text
-        }
-        "timestamp" => ValueEncoding::Timestamp,
-        "json" => ValueEncoding::Json,
-        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" | "binary"
-        | "varbinary" | "tinyblob" | "blob" | "mediumblob" | "longblob" | "geometry" | "point"
-        | "linestring" | "polygon" | "multipoint" | "multilinestring" | "multipolygon"
-        | "geometrycollection" | "geomcollection" | "vector" => ValueEncoding::Bytes,
-        _ => return None,
-    })
-}
-
-pub(super) fn select(table: &Table, column: &FetchColumn, sql: &mut Vec<u8>) {
-    sql.extend_from_slice(read(table, column, "").as_bytes());
+pub(super) fn select(column: &FetchColumn, sql: &mut Vec<u8>) {
+    sql.extend_from_slice(read(column, "").as_bytes());
 }
 
 /// The expression that selects a column's value, with `prefix` as the table qualifier.
-pub(crate) fn read(table: &Table, column: &FetchColumn, prefix: &str) -> String {
-    let quoted = format!("{prefix}{}", quote_identifier(&column.name));
-    let definition = table.columns.iter().find(|one| one.name == column.name);
-    read_as(definition.map(kind).unwrap_or_default(), column, quoted)
-}
-
-/// Like [`read`], for an expression whose type has this name.
-pub(crate) fn read_as(type_name: &str, column: &FetchColumn, quoted: String) -> String {
-    match type_name {
-        "float" => select_float(&quoted),
-        // Plain text would round to the declared scale; adding 0 would lose the sign of -0.
-        "double" | "real" => format!("({quoted}*1e0)"),
-        "bit" | "enum" | "set" => format!("CAST({quoted} AS UNSIGNED)"),
-        _ if column.carried == ValueEncoding::Timestamp => format!("UNIX_TIMESTAMP({quoted})"),
-        // Keep the column's character set, regardless of the session's.
-        "char" | "varchar" | "tinytext" | "text" | "mediumtext" | "longtext" => {
-            format!("CAST({quoted} AS BINARY)")
-        }
-        "json" => {
-            format!("CAST(CAST({} AS CHAR CHARACTER SET utf8mb4) AS BINARY)", select_json(&quoted))
-        }
-        _ => quoted,
-    }
+pub(crate) fn read(column: &FetchColumn, prefix: &str) -> String {
+    column.codec.fetch(&format!("{prefix}{}", quote_identifier(&column.name)))
 }

@@ -297,7 +297,7 @@ impl FetchBuilder<'_> {
                     sql.extend_from_slice(&self.written.texts[search.against]);
                     sql.push(b')');
                 }
-                None => columns::select(&fetched.table, column, &mut sql),
+                None => columns::select(column, &mut sql),
             }
         }
         let from = format!(" FROM {}.{}", quote_identifier(database), quote_identifier(name));

@@ -4,7 +4,7 @@
 use super::{ComputeForm, FetchedTable};
 use crate::{
     parse::Pieces,
-    plan::{FetchColumn, ValueEncoding},
+    plan::{ColumnCodec, FetchColumn},
     planner::shape,
     search::FullTextMatch,
     splice::Edit,
@@ -58,9 +58,7 @@ impl ComputeForm {
         let mut tables = self.tables.iter_mut().filter(is_meant).peekable();
         tables.peek()?;
         for fetched in tables {
-            fetched
-                .columns
-                .push(FetchColumn { name: column.clone(), carried: ValueEncoding::Text });
+            fetched.columns.push(FetchColumn { name: column.clone(), codec: ColumnCodec::Double });
             let (column, within) = (column.clone(), within.clone());
             fetched.searches.push(FullTextSearch { column, within, against: self.texts.len() });
         }

@@ -5,7 +5,7 @@ use super::{ComputeForm, FetchedTable};
 use crate::{
     bind::TableInstance,
     parse::Pieces,
-    plan::{FetchColumn, TableName, ValueEncoding},
+    plan::{ColumnCodec, FetchColumn, TableName},
     planner::grouped::full_name,
     splice::Edit,
     table_refs,
@@ -73,7 +73,7 @@ impl FetchedTable {
             names = vec!["row_start", "row_end"];
         }
         let column =
-            |name: &str| FetchColumn { name: name.to_owned(), carried: ValueEncoding::Timestamp };
+            |name: &str| FetchColumn { name: name.to_owned(), codec: ColumnCodec::Timestamp };
         self.columns.extend(names.into_iter().map(column));
         (self.has_periods, self.complete) = (true, false);
     }

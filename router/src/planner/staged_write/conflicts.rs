@@ -111,7 +111,7 @@ impl ConflictsForm {
     }
 
     fn reads(&self, key: &[KeyColumn]) -> String {
-        key.iter().map(|one| format!(",{}", columns::read(&self.table, &one.column, ""))).collect()
+        key.iter().map(|one| format!(",{}", columns::read(&one.column, ""))).collect()
     }
 
     fn probe(

@@ -108,7 +108,7 @@ impl TargetIndex {
         let mut entry = Entry { owner, reads: Vec::new(), columns: Vec::new() };
         for (column, value) in values {
             let fetched = columns::fetch_column(table, &column)?;
-            entry.reads.push(columns::read_as(column.type_name(), &fetched, value));
+            entry.reads.push(fetched.codec.fetch(&value));
             entry.columns.push(fetched);
         }
         Ok(entry)

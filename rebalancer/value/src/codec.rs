@@ -1,13 +1,18 @@
 //! The expression that selects a column, and the literal that stores the same bytes again. Both
-//! need the [`crate::SESSION`] settings. A literal never contains a line break. No I/O.
+//! need the [`SESSION`] settings. A literal never contains a line break. No I/O.
 
 use data_encoding::HEXLOWER;
 use shardline_binlog::undo::SqlType;
 
+/// The settings of a session that selects values for a [`ColumnCodec`], or writes its literals.
+/// Strict mode is off, because stored values may be invalid under today's SQL mode.
+pub const SESSION: &str = "SET NAMES utf8mb4, time_zone = '+00:00', \
+     sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION'";
+
 /// Longer strings are escaped, because hexadecimal doubles their size.
 const HEX_BYTES_MAX: usize = 4_096;
 /// The character sets in which a byte below 128 need not be that ASCII character.
-pub(crate) const NOT_ASCII: [&str; 6] = ["ucs2", "utf16", "utf16le", "utf32", "swe7", "sjis"];
+pub const NOT_ASCII: [&str; 6] = ["ucs2", "utf16", "utf16le", "utf32", "swe7", "sjis"];
 
 /// How the values of one column are selected and written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +27,8 @@ pub enum ColumnCodec {
     Ordinal,
     /// A date, time, year, UUID or IP address, as the server prints it.
     Printed,
+    /// `TIMESTAMP`, which a server prints in the session's time zone.
+    Timestamp,
     /// A string in this character set, which is `binary` for BLOB, spatial and vector types.
     String(String),
     /// MySQL's binary JSON.
@@ -40,10 +47,10 @@ impl ColumnCodec {
             | SqlType::Date
             | SqlType::Time { .. }
             | SqlType::DateTime { .. }
-            | SqlType::Timestamp { .. }
             | SqlType::Uuid
             | SqlType::Inet4
             | SqlType::Inet6 => Self::Printed,
+            SqlType::Timestamp { .. } => Self::Timestamp,
             SqlType::Text { charset, .. } => Self::String(charset.clone()),
             SqlType::Binary { .. } | SqlType::Bytes | SqlType::Geometry | SqlType::Vector => {
                 Self::String("binary".to_owned())
@@ -76,7 +83,7 @@ impl ColumnCodec {
                 let text = shardline_model::sql::select_json(column);
                 format!("IFNULL({text}, IF({column} IS NULL, NULL, ''))")
             }
-            Self::Number | Self::Printed | Self::String(_) => column.to_owned(),
+            Self::Number | Self::Printed | Self::Timestamp | Self::String(_) => column.to_owned(),
         }
     }
 
@@ -106,7 +113,7 @@ impl ColumnCodec {
                     out.extend_from_slice(b"e0");
                 }
             }
-            Self::Printed => push_quoted(out, value),
+            Self::Printed | Self::Timestamp => push_quoted(out, value),
             Self::String(charset) => push_string(out, charset, value),
             Self::Json => crate::json::push_json(out, value, push_quoted),
         }
@@ -120,7 +127,8 @@ impl ColumnCodec {
     }
 }
 
-pub(crate) fn is_utf8(charset: &str) -> bool {
+/// Whether a character set is `utf8mb3` or `utf8mb4`.
+pub fn is_utf8(charset: &str) -> bool {
     charset.starts_with("utf8")
 }
 
