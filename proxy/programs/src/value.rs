@@ -14,4 +14,4 @@ pub use data_type::{DataType, Storage};
 pub use instant::Instant;
 pub use literal::Value;
 pub use result_format::ResultFormat;
-pub use typed::TypedValue;
+pub use typed::{TypedValue, kept_by_cursor};

@@ -2,7 +2,7 @@
 
 use crate::constraints::DUPLICATE;
 use crate::{
-    Host, Outcome, Run, TypedValue, Value, old_values, quotients,
+    Host, Outcome, Run, TypedValue, Value, old_values,
     row::{Reference, Row, TableInfo},
     sql::{Expression, after_assignments},
 };
@@ -184,19 +184,24 @@ impl<H: Host> Run<'_, H> {
         let is_evaluated = |value: &Expression| {
             change.reads_others && value.value.is_none() && !value.is_default()
         };
+        let mut sorts_here = false;
         for target in &change.targets {
             let info = self.info(&target.table);
             let prefix = column_prefix(&info, target);
             items.push(info.select_list(&prefix).into_bytes());
             let own = assignments(target);
-            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own);
+            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own).await;
             items.extend(
                 on_old.into_iter().zip(&own).filter(|(_, it)| is_evaluated(&it.1)).map(|it| it.0),
             );
             if change.targets.len() == 1
                 && !change.order_and_limit.to_ascii_uppercase().starts_with(b"ORDER")
             {
-                order = info.key_order(&prefix);
+                // To sort a join, a server would store the new values in columns of their own types,
+                // which round or clip a DOUBLE.
+                sorts_here =
+                    change.order_and_limit.is_empty() && own.iter().any(|it| is_evaluated(&it.1));
+                order = if sorts_here { String::new() } else { info.key_order(&prefix) };
             }
         }
         let sql = [
@@ -243,12 +248,15 @@ impl<H: Host> Run<'_, H> {
                 }
             }
         }
+        if sorts_here {
+            found[0].sort_by_cached_key(|(row, _)| templates[0].0.sort_key(row));
+        }
         Ok(found)
     }
 
     /// Rewrites each assignment's expression so that it can be evaluated before the UPDATE.
-    fn on_old_row(
-        &self,
+    async fn on_old_row(
+        &mut self,
         info: &TableInfo,
         alias: Option<&str>,
         assignments: &Assignments,
@@ -272,8 +280,16 @@ impl<H: Host> Run<'_, H> {
             };
             done.push(sql);
         }
-        let columns = assignments.iter().map(|(at, _)| &info.table.columns[*at]);
-        done.into_iter().zip(columns).map(|(sql, it)| quotients::unrounded(sql, it, mode)).collect()
+        let mut unrounded = Vec::new();
+        for (sql, (at, value)) in done.into_iter().zip(assignments) {
+            let column = &info.table.columns[*at];
+            unrounded.push(if value.value.is_some() {
+                sql
+            } else {
+                self.unrounded(sql, column).await
+            });
+        }
+        unrounded
     }
 
     /// Returns a locked row as it is now, which a referential action may have changed.
@@ -451,7 +467,7 @@ impl<H: Host> Run<'_, H> {
         };
         if assignments.iter().any(is_open) {
             let on_old =
-                self.on_old_row(info, alias, assignments).into_iter().zip(assignments.iter());
+                self.on_old_row(info, alias, assignments).await.into_iter().zip(assignments.iter());
             let open: Vec<Sql> = on_old.filter(|(_, it)| is_open(it)).map(|it| it.0).collect();
             let from = format!(
                 " FROM {} WHERE {}{} FOR UPDATE",

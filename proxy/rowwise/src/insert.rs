@@ -4,7 +4,6 @@
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
     constraints::{DUPLICATE, is_violation},
-    quotients,
     row::{Row, TableInfo, key_of, positions},
     source_columns::SourceColumns,
     sql::{Expression, after_assignments, with_new_row},
@@ -41,7 +40,7 @@ impl<H: Host> Run<'_, H> {
     pub(crate) async fn insert(&mut self, insert: &Insert) -> Result<Outcome, H::Failure> {
         let info = self.info(&insert.table);
         let mode = self.settings.mode;
-        let unrounded = quotients::with_unrounded_query(insert, mode);
+        let unrounded = self.with_unrounded_query(insert).await;
         let insert = unrounded.as_ref().unwrap_or(insert);
         let source = SourceColumns::of(insert, self.catalog, mode);
         let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
@@ -113,7 +112,7 @@ impl<H: Host> Run<'_, H> {
                     let others =
                         others.filter_map(|(other, it)| Some((other, it.as_ref()?.sql.as_slice())));
                     let sql = after_assignments(&open.sql, (table, &table.name), others, mode);
-                    expressions.push(quotients::unrounded(sql, &table.columns[at], mode));
+                    expressions.push(self.unrounded(sql, &table.columns[at]).await);
                     places.push((number, at));
                 }
             }

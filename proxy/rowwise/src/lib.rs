@@ -85,6 +85,13 @@ pub trait Host {
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
 
+    /// Returns the name of a function that converts its argument as storing it in the column does.
+    async fn conversion(
+        &mut self,
+        column: &shardline_model::catalog::Column,
+        ignores_errors: bool,
+    ) -> String;
+
     /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;
 

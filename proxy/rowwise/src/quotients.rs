@@ -2,9 +2,9 @@
 
 use crate::{Host, Run, TypedValue};
 use shardline_model::catalog::Column;
+use shardline_programs::value::DataType;
 use shardline_router::{
-    lexer::SqlMode,
-    procedure::with_digits,
+    procedure::{Digits, may_divide, with_digits},
     write_statement::{Insert, Sql},
 };
 
@@ -17,21 +17,35 @@ fn is_numeric(column: &Column) -> bool {
         || (name.ends_with("int") && !name.ends_with("point"))
 }
 
-/// Rewrites an expression so that a query returns the value that `column` would be assigned.
-pub(crate) fn unrounded(expression: Sql, column: &Column, mode: SqlMode) -> Sql {
-    let query = with_digits(&[SELECT, &expression].concat(), mode, &[is_numeric(column)]);
-    query.and_then(|it| it.strip_prefix(SELECT).map(<[u8]>::to_vec)).unwrap_or(expression)
-}
-
-/// The same for the query of an INSERT .. SELECT; `None` if that needs no change.
-pub(crate) fn with_unrounded_query(insert: &Insert, mode: SqlMode) -> Option<Insert> {
-    let query = insert.query.as_ref()?;
-    let wanted =
-        Vec::from_iter(insert.columns.iter().map(|at| is_numeric(&insert.table.columns[*at])));
-    Some(Insert { query: Some(with_digits(query, mode, &wanted)?), ..insert.clone() })
-}
-
 impl<H: Host> Run<'_, H> {
+    async fn digits_for(&mut self, column: &Column, sql: &[u8]) -> Digits {
+        if is_numeric(column) {
+            Digits::All
+        } else if DataType::of(&column.column_type).is_string() && may_divide(sql) {
+            Digits::StoredBy(self.host.conversion(column, self.ignores).await)
+        } else {
+            Digits::Printed
+        }
+    }
+
+    /// Rewrites an expression so that a query returns the value that `column` would be assigned.
+    pub(crate) async fn unrounded(&mut self, expression: Sql, column: &Column) -> Sql {
+        let wanted = self.digits_for(column, &expression).await;
+        let query = with_digits(&[SELECT, &expression].concat(), self.settings.mode, &[wanted]);
+        query.and_then(|it| it.strip_prefix(SELECT).map(<[u8]>::to_vec)).unwrap_or(expression)
+    }
+
+    /// The same for the query of an INSERT .. SELECT; `None` if that needs no change.
+    pub(crate) async fn with_unrounded_query(&mut self, insert: &Insert) -> Option<Insert> {
+        let query = insert.query.as_ref()?;
+        let mut wanted = Vec::new();
+        for at in &insert.columns {
+            wanted.push(self.digits_for(&insert.table.columns[*at], query).await);
+        }
+        let query = with_digits(query, self.settings.mode, &wanted)?;
+        Some(Insert { query: Some(query), ..insert.clone() })
+    }
+
     /// Runs a query for values that the write will store.
     pub(crate) async fn query_new_values(
         &mut self,

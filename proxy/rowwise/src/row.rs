@@ -1,7 +1,7 @@
 //! Reading and identifying the rows of a table.
 
+use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
-use crate::{quotients::unrounded, sql::after_assignments};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
@@ -285,6 +285,18 @@ impl TableInfo {
         ))
     }
 
+    /// Approximates [`Self::key_order`]: it does not know collations.
+    pub(crate) fn sort_key(&self, row: &Row) -> Vec<(Option<i128>, Value)> {
+        let part = |at: usize| match row[at].as_ref().map_or(&Value::Null, Value::printed) {
+            Value::Number(text) => {
+                (text.split('.').next().and_then(|it| it.parse().ok()), Value::Number(text.clone()))
+            }
+            Value::Text(text) => (None, Value::Text(text.to_uppercase())),
+            other => (None, other.clone()),
+        };
+        positions(&self.table, self.table.primary_key()).into_iter().map(part).collect()
+    }
+
     /// Returns ` ORDER BY` and the primary key, the order in which a server scans the table.
     pub(crate) fn key_order(&self, prefix: &str) -> String {
         let names = self
@@ -390,7 +402,7 @@ impl<H: Host> Run<'_, H> {
             let values = values.iter().map(String::as_bytes).enumerate();
             let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
             // A BEFORE trigger may yet replace a divisor of zero.
-            let sql = [b"SELECT ", &unrounded(sql, &table.columns[at], mode)[..]].concat();
+            let sql = [b"SELECT ", &self.unrounded(sql, &table.columns[at]).await[..]].concat();
             let value = self.host.query_exactly(&sql).await?.into_iter().flatten().next();
             row[at] = value.map(|it| it.assigned_to(&table.columns[at]));
             self.convert(info, row, &[at]).await?;

@@ -1,4 +1,5 @@
-//! Preserves the full precision of a quotient assigned to a variable or column; a result set rounds it.
+//! Preserves what a result set loses of a value that is assigned to a variable or column: the last
+//! digits of a quotient, and the number of a literal such as `0x31`.
 
 use crate::{
     lexer::{SqlMode, TokenKind},
@@ -9,33 +10,67 @@ use crate::{
 };
 use std::ops::Range;
 
-/// Rewrites a query to return all decimals; None if it does not divide. `wanted` has an entry for each
-/// column of the result.
-pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: &[bool]) -> Option<Vec<u8>> {
-    wanted.contains(&true).then_some(())?;
+/// What a destination takes of a quotient.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Digits {
+    /// What a result has.
+    Printed,
+    /// Its exact number.
+    All,
+    /// What this function returns, whose parameter has the destination's string type.
+    StoredBy(String),
+}
+
+/// Whether SQL may have a quotient. It is cheap, and may be true without one.
+pub fn may_divide(sql: &[u8]) -> bool {
+    sql.contains(&b'/') || sql.windows(3).any(|it| it.eq_ignore_ascii_case(b"AVG"))
+}
+
+/// Rewrites a query to return all decimals; None if that changes nothing. `wanted` has an entry for
+/// each column of the result.
+pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: &[Digits]) -> Option<Vec<u8>> {
+    wanted.iter().find(|it| **it != Digits::Printed)?;
     let pieces = Pieces::of(sql, mode).ok()?;
     let divides = |at: usize| pieces.is(at, TokenKind::Slash) || pieces.is_word(at, "AVG");
-    (0..pieces.len()).find(|at| divides(*at))?;
+    let is_bits = |at: usize| pieces.is(at, TokenKind::Hex) || pieces.is(at, TokenKind::Bit);
+    let is_bare_bits =
+        |at: usize| is_bits(at) && !pieces.is(at.wrapping_sub(1), TokenKind::Introducer);
+    (0..pieces.len()).find(|at| divides(*at) || is_bare_bits(*at))?;
     let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let all = shape::of(&pieces)?.items;
     let has_star =
         |items: &[Range<usize>]| items.iter().any(|it| pieces.is(it.end - 1, TokenKind::Star));
-    let is_wanted = |at: usize| match (has_star(&all[..at]), has_star(&all[at..])) {
+    let wanted_at = |at: usize| match (has_star(&all[..at]), has_star(&all[at..])) {
         (false, _) => wanted.get(at),
         (true, false) => wanted.iter().nth_back(all.len() - 1 - at),
         (true, true) => None,
     };
-    let items = all.iter().cloned().enumerate();
-    let items =
-        items.filter(|(at, item)| is_wanted(*at) == Some(&true) && item.clone().any(divides));
-    let edits = items.flat_map(|(_, item)| {
-        let alias = if nameless.contains(&item) {
-            0
+
+    let mut edits = Vec::new();
+    for (at, item) in all.iter().enumerate() {
+        let has_alias = !nameless.contains(item);
+        let alias = if has_alias {
+            1 + usize::from(pieces.is_word(item.end.wrapping_sub(2), "AS"))
         } else {
-            1 + usize::from(pieces.is_word(item.end - 2, "AS"))
+            0
         };
-        [(item.start, b"(".to_vec()), (item.end - alias, [b")", ALL_DIGITS].concat())]
-    });
-    let edits: Vec<_> = edits.map(|(at, text)| Edit { pieces: at..at, text }).collect();
+        let value = item.start..item.end - alias;
+        let is_quotient = value.clone().any(divides);
+        let (before, after) = match wanted_at(at) {
+            Some(Digits::All) if is_quotient || (value.len() == 1 && is_bits(value.start)) => {
+                (b"(".to_vec(), [b")", ALL_DIGITS].concat())
+            }
+            Some(Digits::StoredBy(function)) if is_quotient => {
+                (format!(" {function}(").into_bytes(), b")".to_vec())
+            }
+            _ => continue,
+        };
+        for (at, text) in [(value.start, before), (value.end, after)] {
+            edits.push(Edit { pieces: at..at, text });
+        }
+    }
+    if edits.is_empty() {
+        return None;
+    }
     Some(Splicer { pieces: &pieces, edits: edits.into(), params: None }.text(0..pieces.len()))
 }

@@ -4,6 +4,7 @@
 pub(crate) mod hostile;
 
 mod ambiguous_keys;
+mod assignments;
 mod backup;
 mod import;
 mod imported_ddl;

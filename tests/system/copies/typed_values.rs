@@ -44,13 +44,13 @@ async fn copies(
     };
     let kind = kind.as_str();
     let uses = |v: &str| match kind {
-        _ if !converts => format!("{v}, NULL, NULL, NULL, NULL"),
-        "JSON" => format!("{v}, {v}, NULL, NULL, JSON_ARRAY({v})"),
-        _ => format!("{v}, {v}, {v}, {v} + 0, CONCAT({v})"),
+        _ if !converts => format!("{v}, NULL, NULL, NULL, NULL, NULL"),
+        "JSON" => format!("{v}, {v}, NULL, NULL, JSON_ARRAY({v}), {v}"),
+        _ => format!("{v}, {v}, {v}, {v} + 0, CONCAT({v}), {v}"),
     };
     let rows = column.values.iter().enumerate().map(|(id, value)| format!("({id}, {value})"));
     let columns = format!(
-        "id INT PRIMARY KEY, v {kind} NULL, printed BLOB, number DOUBLE, sum DOUBLE, joined BLOB"
+        "id INT PRIMARY KEY, v {kind} NULL, printed BLOB, number DOUBLE, sum DOUBLE, joined BLOB, short VARBINARY(40)"
     );
     let script = [
         "DROP TABLE IF EXISTS source, target".to_owned(),
@@ -85,7 +85,7 @@ async fn copies(
     let is_numeric = ["FLOAT", "DOUBLE", "ENUM", "SET"].iter().any(|it| kind.starts_with(it));
     let stored = if is_numeric { "v * 1e0" } else { "MD5(CAST(v AS BINARY))" };
     let read = format!(
-        "SELECT id, {stored}, HEX(printed), number, sum, HEX(joined) FROM target ORDER BY id"
+        "SELECT id, {stored}, HEX(printed), number, sum, HEX(joined), HEX(short) FROM target ORDER BY id"
     );
     Ok(sql::rows(side, &read).await?.iter().map(|row| row.join(" ")).collect())
 }

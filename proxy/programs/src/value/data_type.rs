@@ -14,10 +14,14 @@ pub struct DataType<'t> {
 pub enum Storage {
     /// Its number.
     Number,
-    /// Its characters.
+    /// Its characters, as a `TEXT` or a string function does.
     Text,
-    /// Its bytes.
+    /// Its bytes, as a `BLOB` does.
     Binary,
+    /// Its characters, but the plain digits of a number: `CHAR` and `VARCHAR`.
+    Char,
+    /// Its bytes, but the plain digits of a number: `BINARY` and `VARBINARY`.
+    Varbinary,
     /// A document in MySQL's binary JSON.
     Json,
     /// Its Unix time.
@@ -30,9 +34,9 @@ const INTEGERS: [&str; 8] =
     ["int", "bigint", "tinyint", "smallint", "mediumint", "integer", "bool", "boolean"];
 const DECIMALS: [&str; 4] = ["decimal", "dec", "numeric", "fixed"];
 const REALS: [&str; 3] = ["float", "double", "real"];
-const TEXTS: [&str; 7] =
-    ["varchar", "char", "character", "tinytext", "text", "mediumtext", "longtext"];
-const BINARIES: [&str; 6] = ["binary", "varbinary", "tinyblob", "blob", "mediumblob", "longblob"];
+const CHARS: [&str; 3] = ["varchar", "char", "character"];
+const TEXTS: [&str; 4] = ["tinytext", "text", "mediumtext", "longtext"];
+const BLOBS: [&str; 4] = ["tinyblob", "blob", "mediumblob", "longblob"];
 
 impl<'t> DataType<'t> {
     /// Reads a declaration.
@@ -48,8 +52,12 @@ impl<'t> DataType<'t> {
             Storage::Number
         } else if self.is_any(&TEXTS) {
             Storage::Text
-        } else if self.is_any(&BINARIES) {
+        } else if self.is_any(&BLOBS) {
             Storage::Binary
+        } else if self.is_any(&CHARS) {
+            Storage::Char
+        } else if self.is_any(&["binary", "varbinary"]) {
+            Storage::Varbinary
         } else if self.is("json") {
             Storage::Json
         } else if self.is("timestamp") {
@@ -57,6 +65,14 @@ impl<'t> DataType<'t> {
         } else {
             Storage::Other
         }
+    }
+
+    /// Whether it is a character or binary string.
+    pub fn is_string(self) -> bool {
+        matches!(
+            self.storage(),
+            Storage::Text | Storage::Binary | Storage::Char | Storage::Varbinary
+        )
     }
 
     /// Returns the select item that prints an expression of this type with all its digits.

@@ -4,6 +4,10 @@ use super::{DataType, charset};
 use shardline_model::catalog::Catalog;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 
+/// The types and functions that may give a floating-point number whose text has fewer digits.
+const FIXED_SCALE: &str = "FLOAT DOUBLE PI ROUND TRUNCATE FLOOR CEIL CEILING STD STDDEV STDDEV_POP \
+     STDDEV_SAMP VARIANCE VAR_POP VAR_SAMP";
+
 /// How a result differs from text in UTF-8, which is the cheapest to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ResultFormat {
@@ -35,7 +39,7 @@ impl ResultFormat {
             {
                 return Self::EXACT;
             }
-            format.is_binary |= name.eq_ignore_ascii_case("FLOAT");
+            format.is_binary |= FIXED_SCALE.split(' ').any(|it| name.eq_ignore_ascii_case(it));
             format.keeps_charsets |= charset::of_name(&name).is_some();
 
             let tables =

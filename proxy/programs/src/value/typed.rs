@@ -217,7 +217,13 @@ impl TypedValue {
 
     /// Returns what a destination takes of the value, if that is not its literal.
     pub fn converted(&self, storage: Storage) -> Option<Value> {
-        use Storage::{Binary, Json, Number, Text};
+        use Storage::{Binary, Char, Json, Number, Text, Varbinary};
+        let storage = match (storage, &self.literal) {
+            (Char | Varbinary, Value::Number(_)) => return Some(self.literal.clone()),
+            (Char, _) => Text,
+            (Varbinary, _) => Binary,
+            _ => storage,
+        };
         if let Value::Instant(Instant { local, .. }) = &self.literal {
             let plain = Self { literal: Value::Text(local.clone()), ..self.clone() };
             let converted = plain.converted(storage).unwrap_or(plain.literal);
@@ -397,6 +403,21 @@ impl TypedValue {
         };
         SqlLiteral::from_trusted(&sql)
     }
+}
+
+/// Returns what a cursor keeps of a value, if that differs. MariaDB stores its rows in a table, which
+/// rounds a floating-point expression to its scale.
+pub fn kept_by_cursor(column: &ColumnDefinition, value: &[u8]) -> Option<String> {
+    if column.kind != ColumnType::Double
+        || column.decimals > SCALE_MAX
+        || !column.org_name.is_empty()
+    {
+        return None;
+    }
+    let (number, unit) =
+        (str::from_utf8(value).ok()?.parse::<f64>().ok()?, 10_f64.powi(column.decimals.into()));
+    let fraction = ((number - number.floor()) * unit).round_ties_even() / unit;
+    Some(format!("{:e}", number.floor() + fraction))
 }
 
 /// Returns the table column that a result column of a fixed-length string type shows.

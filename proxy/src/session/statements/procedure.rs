@@ -25,7 +25,7 @@ use shardline_programs::{
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{
-        self, Argument, DiagnosticsItem, Instruction, ParameterMode, SqlTemplate, Target,
+        self, Argument, DiagnosticsItem, Digits, Instruction, ParameterMode, SqlTemplate, Target,
         with_digits,
     },
 };
@@ -201,9 +201,7 @@ impl Session {
                 }
                 let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
                 let query = frame.written(&query);
-                let mut rows = self.exact_rows(&query).await?;
-                rows.rows.reverse();
-                frame.cursors.insert(*cursor, rows);
+                frame.cursors.insert(*cursor, self.cursor_rows(&query).await?);
             }
             Instruction::Fetch { cursor, into } => {
                 return self.fetch(frame, *cursor, into.iter().copied().map(Some).collect()).await;
@@ -273,14 +271,21 @@ impl Session {
         query: &SqlTemplate,
         into: &[Target],
     ) -> Result<(), ProcedureStepError> {
-        let is_numeric = |target: &Target| matches!(target, Target::Local(one) if frame.procedure.variables[*one].kind.is_numeric());
         let query = frame.written(query);
         if let Some(sql) = convert::into_user_variables(&query, into, self.exec.mode) {
             self.response(&sql).await?;
             self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
             return self.warned();
         }
-        let wanted = Vec::from_iter(into.iter().map(is_numeric));
+        let mut wanted = Vec::new();
+        for target in into {
+            wanted.push(match target {
+                Target::Local(one) => {
+                    self.digits_for(&frame.procedure.variables[*one].kind, &query).await
+                }
+                Target::User(_) => Digits::Printed,
+            });
+        }
         let query = with_digits(&query, self.exec.mode, &wanted).unwrap_or(query);
         let mut rows = self.exact_rows(&query).await?;
         if rows.columns.len() != into.len() {

@@ -17,7 +17,11 @@ use crate::{
     },
 };
 use shardline_backend::state::SqlLiteral;
-use shardline_model::{catalog::Table, details::Trigger, id::TableId};
+use shardline_model::{
+    catalog::{Column, Table},
+    details::Trigger,
+    id::TableId,
+};
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
 use shardline_router::{
     plan::{Plan, Scatter, ShardStatement, shard_tag},
@@ -202,6 +206,10 @@ impl Host for SessionHost<'_> {
 
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
         Ok(self.session.exec.shared.sequences.claim(table, highest).await?)
+    }
+
+    async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String {
+        self.session.column_conversion(column, ignores_errors).await
     }
 
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure> {

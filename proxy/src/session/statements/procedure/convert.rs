@@ -12,11 +12,13 @@ use crate::{
 use bytes::Bytes;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
-use shardline_model::sql::quote_identifier;
+use shardline_model::{catalog::Column, sql::quote_identifier};
 use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
-    procedure::{Charset, Part, SqlTemplate, Target, Variable, VariableType, with_digits},
+    procedure::{
+        Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide, with_digits,
+    },
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
 use shardline_txn_driver::setup::Readiness;
@@ -95,7 +97,7 @@ pub(super) fn into_user_variables(query: &[u8], into: &[Target], mode: SqlMode) 
         Target::Local(_) => None,
     });
     let names = names.collect::<Option<Vec<_>>>()?;
-    with_digits(query, mode, &vec![true; into.len()])?;
+    may_divide(query).then(|| with_digits(query, mode, &vec![Digits::All; into.len()]))??;
     Some([query, b"\nINTO ", names.join(", ").as_bytes()].concat())
 }
 
@@ -133,8 +135,37 @@ impl Session {
         expression: &[u8],
     ) -> Result<TypedValue, ProcedureStepError> {
         let query = as_query(expression, self.exec.mode);
-        let query = with_digits(&query, self.exec.mode, &[kind.is_numeric()]).unwrap_or(query);
+        let wanted = self.digits_for(kind, &query).await;
+        let query = with_digits(&query, self.exec.mode, &[wanted]).unwrap_or(query);
         super::subqueries::evaluate(self, &query, async |it, sql| it.exact_value(sql).await).await
+    }
+
+    /// Returns what a variable of this type takes of a quotient in `query`.
+    pub(super) async fn digits_for(&self, kind: &VariableType, query: &[u8]) -> Digits {
+        if kind.is_numeric() {
+            return Digits::All;
+        }
+        let is_string = |it: &Conversion| DataType::of(&it.declared).is_string();
+        match may_divide(query).then(|| self.conversion(kind)).flatten().filter(is_string) {
+            Some(conversion) => Digits::StoredBy(self.prepared_function(conversion).await),
+            None => Digits::Printed,
+        }
+    }
+
+    /// Returns the name of a function that converts its argument as storing it in the column does.
+    pub(crate) async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
+        let sql_mode = if ignores_errors { "''".to_owned() } else { self.sql_mode_literal() };
+        self.prepared_function(conversion_to(column.variable_type(), sql_mode)).await
+    }
+
+    async fn prepared_function(&self, conversion: Conversion) -> String {
+        let function = conversion.function.clone();
+        Box::pin(self.prepare_conversions(&[Some(conversion)])).await;
+        function
+    }
+
+    fn sql_mode_literal(&self) -> String {
+        self.exec.state.variable("sql_mode").map_or("DEFAULT", |it| it.as_str()).to_owned()
     }
 
     /// Fails if the last query had a warning that strict mode forbids for a value to be stored.
@@ -277,8 +308,7 @@ impl Session {
             }
             Charset::Database | Charset::None | Charset::Written { .. } => text.clone(),
         };
-        let sql_mode = self.exec.state.variable("sql_mode").map(|mode| mode.as_str().to_owned());
-        Some(conversion_to(declared, sql_mode.unwrap_or_else(|| "DEFAULT".into())))
+        Some(conversion_to(declared, self.sql_mode_literal()))
     }
 
     async fn converted(

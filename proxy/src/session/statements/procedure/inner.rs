@@ -208,6 +208,26 @@ impl Session {
         super::details::read_typed(self, sql, format).await
     }
 
+    /// Returns the rows of a cursor, last first.
+    pub(super) async fn cursor_rows(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<TextResult, ProcedureStepError> {
+        let mut result = self.exact_rows(sql).await?;
+        for row in result.rows.iter_mut().filter(|_| self.exec.mode.is_mariadb()) {
+            for (column, value) in result.columns.iter().zip(row) {
+                if let Some(kept) = value
+                    .as_ref()
+                    .and_then(|it| shardline_programs::value::kept_by_cursor(column, it))
+                {
+                    *value = Some(kept.into());
+                }
+            }
+        }
+        result.rows.reverse();
+        Ok(result)
+    }
+
     /// Returns the values of a result row.
     pub(crate) fn typed_row(
         &self,
