@@ -46,6 +46,16 @@ impl Query for Session {
 }
 
 impl Session {
+    /// Runs a statement of our own. An `ALTER TABLE` keeps the table's defaults.
+    pub(crate) async fn change_schema(
+        &mut self,
+        what: &'static str,
+        sql: &str,
+    ) -> Result<(), MoveError> {
+        let sql = shardline_codec::definition::keeping_defaults(self, sql).await?;
+        self.one(what, &sql).await.map(drop)
+    }
+
     /// Connects and applies `settings`.
     pub(crate) async fn open(
         side: Side,

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use shardline_admin::{
     dialect::Dialect, error::OperationError, records::COUNTER_MARKS, server::Server,
 };
+use shardline_codec::{Query, Row, definition::keeping_defaults};
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::{ShardId, TableId},
@@ -73,6 +74,18 @@ impl Counter<'_> {
         } else {
             format!("DO SETVAL({name}, {})", self.next - self.increment)
         }
+    }
+}
+
+/// A server, as the reader of definitions needs it.
+struct Definitions<'a>(&'a mut Server);
+
+impl Query for Definitions<'_> {
+    type Error = OperationError;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, OperationError> {
+        let rows = self.0.rows(&String::from_utf8_lossy(sql)).await?.into_iter();
+        Ok(rows.map(|row| row.into_iter().map(|it| it.map(Into::into)).collect()).collect())
     }
 }
 
@@ -261,7 +274,9 @@ impl ControlPlane {
                 narrow.push(table.clone());
                 continue;
             };
-            server.run(&counter.advance(&marks)).await?;
+            let sql =
+                keeping_defaults(&mut Definitions(&mut server), &counter.advance(&marks)).await?;
+            server.run(&sql).await?;
             if counter.cycles || counter.margin(counter.issued()) < MARGIN {
                 narrow.push(table.clone());
             }

@@ -84,8 +84,7 @@ pub fn keep_rows(
     let drop_empty = SwapStep::new(format!("DROP TABLE IF EXISTS {empty}"));
     let (forward, back, left) = if was_truncated {
         // With LIKE, MariaDB rounds such a default to 6 digits.
-        let has_float =
-            shown.columns().any(|it| it.type_name == "float" && it.default_literal().is_some());
+        let has_float = shown.float_defaults().next().is_some();
         let model = if has_float { definition.clone() } else { format!("LIKE {name}") };
         let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {empty} {model}"));
         let (swap, swap_back) =

@@ -6,7 +6,10 @@ use crate::error::{
     SqlError,
     failure::{Failure, server_error},
 };
-use shardline_codec::{Query, ReadError, Row, definition::read_table};
+use shardline_codec::{
+    Query, ReadError, Row,
+    definition::{keeping_defaults, read_table},
+};
 use shardline_model::id::ShardId;
 use shardline_router::plan::TableName;
 use shardline_syntax::ddl::{Element, ShownTable};
@@ -61,6 +64,22 @@ pub(crate) async fn correct_on_shard(
     shown: String,
 ) -> Result<String, Failure> {
     Box::pin(correct(&mut ShardReader::new(shared, shard), table, shown)).await
+}
+
+/// The clauses with which an ALTER TABLE of our own keeps the table's defaults, each after a comma.
+pub(crate) async fn kept_defaults(
+    shared: &Shared,
+    shard: ShardId,
+    table: &TableName,
+) -> Result<String, SqlError> {
+    let head = format!("ALTER TABLE {}", super::schema::full_name(table));
+    match Box::pin(keeping_defaults(&mut ShardReader::new(shared, shard), &head)).await {
+        Ok(mut sql) => Ok(sql.split_off(head.len())),
+        Err(Failure::Sql(error)) => Err(error),
+        Err(Failure::Forwarded | Failure::Client(_)) => {
+            Err(SqlError::internal("a table definition could not be read"))
+        }
+    }
 }
 
 /// A control connection that is opened on first use.

@@ -1,13 +1,17 @@
 //! Reads a table's exact definition. `SHOW CREATE TABLE` prints defaults and `ENUM` members in
 //! utf8mb3, and rounds `FLOAT`, so those that may have changed are read from the column itself.
 
+mod defaults;
 mod shown;
+
+pub use defaults::keeping_defaults;
 
 use crate::{
     ColumnCodec, Query, ReadError,
     query::{Row, bytes, text},
 };
 use data_encoding::HEXLOWER;
+use defaults::{evaluate, unrounded_default};
 use shardline_binlog::undo::Generated;
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{Column, ShownTable};
@@ -73,6 +77,11 @@ impl TableSchema {
     /// The statement without what writes change, such as the table's next AUTO_INCREMENT value.
     pub fn comparable_definition(&self) -> String {
         ShownTable::parse(&self.create).comparable()
+    }
+
+    /// See [`ShownTable::kept_defaults`].
+    pub fn kept_defaults(&self) -> String {
+        ShownTable::parse(&self.create).kept_defaults()
     }
 }
 
@@ -188,18 +197,15 @@ impl<Q: Query> Reader<'_, Q> {
         let default = format!("DEFAULT({})", quote_identifier(&column.name));
         let exact = match column.data_type.as_str() {
             "float" => {
-                let value = self.evaluate(&column.codec.select(&default)).await?;
-                let exact =
-                    String::from_utf8_lossy(&column.codec.literal(Some(&value))).into_owned();
                 let printed = String::from_utf8_lossy(&shown.sql[range.clone()]);
-                let bits = |text: &str| text.parse::<f64>().map(|it| (it as f32).to_bits());
-                if bits(printed.trim_matches('\'')) == bits(&exact) {
-                    return Ok(());
-                }
+                let exact = unrounded_default(self.server, &self.table, &column.name, &printed);
+                let Some(exact) = exact.await? else { return Ok(()) };
                 exact
             }
             "char" | "varchar" | "binary" | "varbinary" | "enum" | "set" if is_suspect(&range) => {
-                let value = self.evaluate(&format!("CONVERT({default} USING binary)")).await?;
+                let constant = format!("CONVERT({default} USING binary)");
+                let value = evaluate(self.server, &self.table, &constant).await?;
+                let value = value.ok_or_else(|| self.inexact(format!("{default} has no value")))?;
                 string_literal(&value, charset)
             }
             // The defaults of TEXT and BLOB columns are stored as the expression that is shown.
@@ -207,16 +213,6 @@ impl<Q: Query> Reader<'_, Q> {
         };
         shown.edits.push((range.clone(), exact));
         Ok(())
-    }
-
-    /// Evaluates a constant over the table. In WHERE, that happens even if it has no rows.
-    async fn evaluate(&mut self, constant: &str) -> Result<Vec<u8>, ReadError<Q::Error>> {
-        self.query("SET @shardline_default = NULL".to_owned()).await?;
-        let condition = format!("LENGTH(@shardline_default := {constant}) >= 0");
-        self.query(format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", self.table)).await?;
-        let rows = self.query("SELECT @shardline_default".to_owned()).await?;
-        let value = rows.first().and_then(|row| Some(row.first()?.as_ref()?.to_vec()));
-        value.ok_or_else(|| self.inexact(format!("{constant} has no value")))
     }
 
     /// Reads the bytes of each member, by storing its number in a temporary copy of the column.

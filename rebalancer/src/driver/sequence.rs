@@ -94,9 +94,10 @@ pub(super) async fn advance(
             Session::open(Side::Target, &driver.endpoint(&shard.primary), WRITING).await?;
         if read_ids(&mut session, name, &column.name).await?.used < used {
             let next = used.saturating_add(1);
-            let sql =
-                format!("SET lock_wait_timeout = 1; ALTER TABLE {name} AUTO_INCREMENT = {next}");
-            session.run(WHAT, sql.as_bytes()).await?;
+            session.one(WHAT, "SET lock_wait_timeout = 1").await?;
+            session
+                .change_schema(WHAT, &format!("ALTER TABLE {name} AUTO_INCREMENT = {next}"))
+                .await?;
         }
         Ok::<_, MoveError>(())
     };

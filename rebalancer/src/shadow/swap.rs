@@ -166,7 +166,7 @@ impl ShardLink {
                 .and_then(|it| ShownTable::parse(&it).next_id())
             {
                 let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", replay.sql.target);
-                session.one(WHAT, &sql).await?;
+                session.change_schema(WHAT, &sql).await?;
             }
         }
         self.session = Some(session);
@@ -200,9 +200,9 @@ impl ShardLink {
             }
         }
         for step in attachments.around(vec![rename, has_happened], attachments) {
-            match session.one(WHAT, &step.sql).await {
+            match session.change_schema(WHAT, &step.sql).await {
                 Err(MoveError::Refused { error, .. }) if step.tolerated.contains(&error.code) => {}
-                done => drop(done?),
+                done => done?,
             }
             fault::point("shadow.swap_step").await?;
         }

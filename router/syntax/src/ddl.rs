@@ -18,7 +18,7 @@ pub use alter_table::{AlterSpec, AlterTable, DropKind, PartitionOperation};
 pub use column::{Attribute, AttributeKind, Column};
 pub use create_table::CreateTable;
 pub use element::{Element, ElementKind, ForeignKey, Index, IndexKind, Reference};
-pub use load_obstacles::{UnusedVirtualColumns, ZoneDependentCheck};
+pub use load_obstacles::{UnusedVirtualColumns, ZoneDependentCheck, set_default};
 pub use options::{SYSTEM_VERSIONING, TableOption};
 pub use shown::{Key, ShownTable};
 pub use subject::Subject;

@@ -6,6 +6,7 @@ pub(crate) mod hostile;
 mod ambiguous_keys;
 mod assignments;
 mod backup;
+mod defaults;
 mod import;
 mod imported_ddl;
 mod json_types;

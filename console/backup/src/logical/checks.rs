@@ -27,6 +27,7 @@ pub(super) async fn insert(
         let name = name.filter(|it| !lifted.contains(it)).ok_or(error)?;
         let alter = format!("ALTER TABLE {table} ALTER CHECK {name} NOT ENFORCED");
         let _turn = LIFTING.lock().await;
+        let alter = session.keeping_defaults(&alter).await?;
         session.run_with_retries(alter.as_bytes()).await?;
         lifted.push(name);
     }

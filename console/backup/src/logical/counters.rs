@@ -29,7 +29,7 @@ pub(super) async fn reserve(
             server
                 .run("SET lock_wait_timeout = 30 /*M! , system_versioning_alter_history = KEEP */")
                 .await?;
-            server.run(&format!("ALTER TABLE {name} AUTO_INCREMENT = {floor}")).await?;
+            server.alter(&format!("ALTER TABLE {name} AUTO_INCREMENT = {floor}")).await?;
         }
         server.close().await;
     }
@@ -64,7 +64,7 @@ pub(super) async fn carry_over(
             reserve(target, new, Some(next)).await?;
             revoke_blocks(target, new).await?;
         } else if next > next_id(target, catalog, new).await? {
-            session.run(&format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
+            session.alter(&format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
         }
     } else if is_sequence(session, old).await? && is_sequence(session, new).await? {
         let query = "SELECT next_not_cached_value, cycle_count, increment < 0 FROM";

@@ -19,6 +19,7 @@ pub(super) fn declare_period(table: &mut TableEntry) -> Option<String> {
     if !table.history || shown.elements.iter().any(|it| it.kind == ElementKind::SystemPeriod) {
         return None;
     }
+    let kept = shown.kept_defaults();
     let [start, end] = IMPLICIT_PERIOD;
     table.create = shown.with_added(&[
         &format!("{start} timestamp(6) AS ROW START INVISIBLE"),
@@ -26,7 +27,7 @@ pub(super) fn declare_period(table: &mut TableEntry) -> Option<String> {
         &format!("PERIOD FOR SYSTEM_TIME ({start}, {end})"),
     ]);
     let name = quote_qualified(&table.database, &table.name);
-    Some(format!("ALTER TABLE {name} DROP COLUMN {start}, DROP COLUMN {end}"))
+    Some(format!("ALTER TABLE {name} DROP COLUMN {start}, DROP COLUMN {end}{kept}"))
 }
 
 /// Earlier releases wrote U+FFFD for each byte of a binary default that is not UTF-8, which makes it

@@ -138,7 +138,7 @@ pub(super) async fn create(
             entry.set_definer(&format!("DEFINER={}@`%`", quote_identifier(&key)));
         }
     }
-    let mut session = Session::open(&target.login).await?;
+    let mut session = Session::for_schema_changes(target).await?;
     let mut rejected = create_all(&mut session, &entries, &databases).await?;
     let (mut notes, mut missed) = (Vec::new(), Vec::new());
     let is_created = |entry: &&DefinitionEntry| rejected.iter().all(|it| it.0 != entry.label());

@@ -44,7 +44,7 @@ pub(super) async fn add(
     if constraints.is_empty() {
         return Ok(notes);
     }
-    match session.run(&alter(constraints)).await {
+    match session.alter(&alter(constraints)).await {
         Err(error) if is_malformed(&error) || violated_check(&error.message).is_some() => {}
         added => return added.map(|()| notes),
     }
@@ -56,10 +56,10 @@ pub(super) async fn add(
                 .map(|it| format!("{table} has a foreign key under a shorter name: {it}")),
         );
         let key = shortened.as_deref().unwrap_or(key);
-        match session.run(&alter(&[key])).await {
+        match session.alter(&alter(&[key])).await {
             Err(error) if is_malformed(&error) => notes.push(omission(table, key)),
             Err(error) if violated_check(&error.message).is_some() => {
-                session.run(&(alter(&[key]) + " NOT ENFORCED")).await?;
+                session.alter(&(alter(&[key]) + " NOT ENFORCED")).await?;
             }
             added => added?,
         }
@@ -109,7 +109,7 @@ pub(super) async fn drop_incompatible(
         else {
             continue;
         };
-        session.run(&format!("ALTER TABLE {table} {drop}")).await?;
+        session.alter(&format!("ALTER TABLE {table} {drop}")).await?;
         return Ok(Some(omission(&table, &key.line)));
     }
     Ok(None)

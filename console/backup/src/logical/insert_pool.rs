@@ -45,7 +45,7 @@ impl InsertPool {
     }
 
     async fn open(&self) -> Result<Session, OperationError> {
-        let mut session = Session::open(&self.target.login).await?;
+        let mut session = Session::for_schema_changes(&self.target).await?;
         // Stored rows may have bypassed their CHECK constraints.
         if session.is_mariadb().await? {
             session.run("SET check_constraint_checks = 0").await?;

@@ -58,7 +58,7 @@ pub(super) async fn repoint_all(
     let mut kept = BTreeSet::from_iter(keys.iter().filter(|it| !is_copy(it)).map(unnamed));
     for key in keys {
         if is_copy(key) && !kept.insert(unnamed(key)) {
-            session.run(&format!("ALTER TABLE {} {}", key.table, key.drop)).await?;
+            session.alter(&format!("ALTER TABLE {} {}", key.table, key.drop)).await?;
         } else {
             repoint(session, target, key).await?;
         }
@@ -76,7 +76,7 @@ async fn repoint(
     let (name, copy) = (name_of(key), format!("`{}`", spare_name(target)));
     let add = format!("ADD {line}");
     for clause in [&add.replacen(name, &copy, 1), drop, &add, &drop.replacen(name, &copy, 1)] {
-        session.run(&format!("ALTER TABLE {table} {clause}")).await?;
+        session.alter(&format!("ALTER TABLE {table} {clause}")).await?;
     }
 
     // A server names an implicit index after the last key that needed it.
@@ -84,7 +84,7 @@ async fn repoint(
         foreign_keys::read(session, table).await?.into_iter().find(|it| it.drop == *drop);
     match index.as_ref().zip(recreated.and_then(|it| it.index)) {
         Some((old, new)) if *old != new => {
-            session.run(&format!("ALTER TABLE {table} RENAME INDEX {new} TO {old}")).await
+            session.alter(&format!("ALTER TABLE {table} RENAME INDEX {new} TO {old}")).await
         }
         Some(_) | None => Ok(()),
     }

@@ -195,7 +195,7 @@ impl<'a> Replacement<'a> {
     }
 
     async fn session(&self) -> Result<Session, OperationError> {
-        let mut session = Session::open(&self.target.login).await?;
+        let mut session = Session::for_schema_changes(self.target).await?;
         session.run(&format!("SET lock_wait_timeout = {LOCK_WAIT_S}")).await?;
         if self.is_mariadb {
             session.run("SET system_versioning_alter_history = KEEP").await?;
@@ -310,7 +310,7 @@ impl<'a> Replacement<'a> {
             let constraints = foreign_keys::read(&mut session, table).await?;
             let drops = Vec::from_iter(constraints.into_iter().map(|it| it.drop));
             if !drops.is_empty() {
-                session.run(&format!("ALTER TABLE {table} {}", drops.join(", "))).await?;
+                session.alter(&format!("ALTER TABLE {table} {}", drops.join(", "))).await?;
             }
         }
         let notes = self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await?;

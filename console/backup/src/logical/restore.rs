@@ -330,7 +330,7 @@ async fn define(
     let catalog = Catalog::clone(&target.meta.catalog());
     let shards: Vec<String> =
         catalog.open_shards().into_iter().map(|id| catalog.shard_name(id)).collect();
-    let (mut session, mut notes) = (Session::open(&target.login).await?, Vec::new());
+    let (mut session, mut notes) = (Session::for_schema_changes(target).await?, Vec::new());
     for database in &manifest.databases {
         let create = &database.create;
         let create = create.replacen("CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS", 1);

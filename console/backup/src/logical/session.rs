@@ -1,6 +1,6 @@
 //! A session on a proxy or on a shard's server, which transfers values exactly as they are stored.
 
-use super::part::SETTINGS;
+use super::{part::SETTINGS, target::Target};
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
 use shardline_admin::{
     error::OperationError,
@@ -9,10 +9,13 @@ use shardline_admin::{
 use shardline_base::chain;
 use shardline_codec::{
     Query, ReadError,
-    definition::{TableSchema, read_table},
+    definition::{TableSchema, keeping_defaults, read_table},
 };
 use shardline_ddl::inherited_collation::without_inherited_collations;
-use shardline_model::{catalog::ServerAddress, session_defaults::UNRESTRICTED};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    session_defaults::UNRESTRICTED,
+};
 use shardline_mysql::account::Account;
 use std::{
     fmt,
@@ -51,6 +54,8 @@ impl fmt::Debug for Login {
 pub struct Session {
     connection: Conn,
     pub(super) is_proxy: bool,
+    /// The cluster behind a proxy, if the session is to alter tables.
+    cluster: Option<Box<Target>>,
 }
 
 /// Waits until a consistent snapshot opens, which implies that earlier transactions are resolved.
@@ -107,6 +112,11 @@ impl Session {
         Ok(session)
     }
 
+    /// Like [`Self::open`], for a session that calls [`Self::alter`].
+    pub(super) async fn for_schema_changes(target: &Target) -> Result<Self, OperationError> {
+        Ok(Self { cluster: Some(Box::new(target.clone())), ..Self::open(&target.login).await? })
+    }
+
     /// Connects directly to a server.
     pub async fn on_server(
         address: &ServerAddress,
@@ -127,7 +137,7 @@ impl Session {
         let connection = login
             .map_err(|_| refused(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| refused(chain(&error)))?;
-        let mut session = Self { connection, is_proxy: code == "proxy" };
+        let mut session = Self { connection, is_proxy: code == "proxy", cluster: None };
         session.run(SETTINGS).await?;
         // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
         let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;
@@ -178,6 +188,24 @@ impl Session {
             ran.and(self.run_with_timeout(after.as_bytes()).await)
         };
         Box::pin(ran).await.map_err(|error| failed(sql, &chain(&error)))
+    }
+
+    /// Runs an `ALTER TABLE` that keeps the table's defaults.
+    pub(super) async fn alter(&mut self, sql: &str) -> Result<(), OperationError> {
+        let sql = self.keeping_defaults(sql).await?;
+        self.run(&sql).await
+    }
+
+    /// See [`keeping_defaults`]. Only a server can read them.
+    pub(super) async fn keeping_defaults(&mut self, sql: &str) -> Result<String, OperationError> {
+        let Some(cluster) = &self.cluster else {
+            return Box::pin(keeping_defaults(self, sql)).await;
+        };
+        let catalog = Catalog::clone(&cluster.meta.catalog());
+        let mut server = Box::pin(cluster.server(&catalog, None)).await?;
+        let sql = Box::pin(keeping_defaults(&mut server, sql)).await;
+        server.close().await;
+        sql
     }
 
     /// Returns the SHOW CREATE TABLE output for a quoted name.

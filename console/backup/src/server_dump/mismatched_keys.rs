@@ -56,15 +56,25 @@ impl MismatchedKey<'_> {
             let (name, kind) = (quote_identifier(&column.name), split_type(column)?.0);
             let null = if column.is_nullable { "" } else { " NOT NULL" };
             Some(format!(
-                "ALTER TABLE {} MODIFY {name} {kind} CHARACTER SET ascii{null}",
-                table.qualified()
+                "ALTER TABLE {} MODIFY {name} {kind} CHARACTER SET ascii{null}{}",
+                table.qualified(),
+                table.kept_defaults()
             ))
         });
-        let add = format!("ALTER TABLE {} ADD {}", self.child.qualified(), self.line);
+        let add = format!(
+            "ALTER TABLE {} ADD {}{}",
+            self.child.qualified(),
+            self.line,
+            self.child.kept_defaults()
+        );
         let back = self.columns.iter().filter_map(|(table, column)| {
             let create = without_inherited_collations(&table.create);
             let line = ShownTable::parse(&create).column_line(&column.name)?;
-            Some(format!("ALTER TABLE {} MODIFY {line}", table.qualified()))
+            Some(format!(
+                "ALTER TABLE {} MODIFY {line}{}",
+                table.qualified(),
+                table.kept_defaults()
+            ))
         });
         to_ascii.chain([add]).chain(back).collect()
     }

@@ -82,9 +82,10 @@ impl ProgramScript {
     fn create_trigger(&mut self, trigger: &DefinitionEntry, table: &TableSchema) {
         let dropped = dropped_columns(trigger, table);
         let alter = format!("ALTER TABLE {}", table.qualified());
-        dropped.iter().for_each(|column| self.push(format!("{alter} ADD {column} INT")));
+        let kept = table.kept_defaults();
+        dropped.iter().for_each(|column| self.push(format!("{alter} ADD {column} INT{kept}")));
         self.create(trigger);
-        dropped.iter().for_each(|column| self.push(format!("{alter} DROP {column}")));
+        dropped.iter().for_each(|column| self.push(format!("{alter} DROP {column}{kept}")));
     }
 
     fn create(&mut self, object: &DefinitionEntry) {

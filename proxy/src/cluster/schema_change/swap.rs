@@ -7,6 +7,7 @@ use crate::{
     error::SqlError,
 };
 use shardline_backend::TextResult;
+use shardline_codec::{Query, Row, definition::keeping_defaults};
 use shardline_model::{
     catalog::Table,
     id::ShardId,
@@ -36,6 +37,14 @@ impl ShardDefinitions {
         let sql = format!("SHOW CREATE TABLE {}", quote_qualified(&table.database, &table.name));
         let text = self.texts(&sql).await?.into_iter().flatten().nth(1).unwrap_or_default();
         Ok(ShownTable::parse(&text).without_name_and_counter())
+    }
+}
+
+impl Query for ShardDefinitions {
+    type Error = ControlError;
+
+    async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, ControlError> {
+        Ok(self.0.query(&String::from_utf8_lossy(sql)).await?.rows)
     }
 }
 
@@ -82,9 +91,9 @@ pub(super) async fn run(
         }
         error => ShardFailure::Lost(error.to_string()),
     };
-    let mut connection = ShardDefinitions::open(shared, shard).await.map_err(failure)?.0;
+    let mut server = ShardDefinitions::open(shared, shard).await.map_err(failure)?;
     attempt_lock::check_taken(
-        &connection.query(&attempt_lock::take_sql(change.id)).await.map_err(failure)?,
+        &server.0.query(&attempt_lock::take_sql(change.id)).await.map_err(failure)?,
     )?;
     for step in steps {
         if !is_owner() {
@@ -96,9 +105,12 @@ pub(super) async fn run(
         } else {
             ""
         };
-        // MySQL copies a table to add a CHECK constraint.
-        let sql = format!("{lenient}{}", step.sql);
-        match shared.distributed.control.long_query(shard, &mut connection, &sql).await {
+        let ran = async {
+            let sql = format!("{lenient}{}", keeping_defaults(&mut server, &step.sql).await?);
+            // MySQL copies a table to add a CHECK constraint.
+            shared.distributed.control.long_query(shard, &mut server.0, &sql).await
+        };
+        match ran.await {
             Err(error) if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
             done => drop(done.map_err(failure)?),
         }
@@ -106,5 +118,5 @@ pub(super) async fn run(
     if !change.is_of_program() {
         return Ok(TextResult::default());
     }
-    Ok(connection.query("SHOW WARNINGS").await.unwrap_or_default())
+    Ok(server.0.query("SHOW WARNINGS").await.unwrap_or_default())
 }

@@ -9,6 +9,7 @@ use crate::{
     tables::Listed,
     tracker::Tracker,
 };
+use shardline_codec::definition::keeping_defaults;
 use shardline_meta_client::ReserveError;
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -90,10 +91,12 @@ impl Counters {
 
 async fn advance(server: &mut Server, name: &Name, next: u64) -> Result<()> {
     let own = server.listed(&name.0, Some(&name.1)).await?.pop().and_then(|table| table.next_id);
-    match own.is_some_and(|own| own < next) {
-        true => server.run(format!("ALTER TABLE {} AUTO_INCREMENT = {next}", name.quoted())).await,
-        false => Ok(()),
+    if own.is_none_or(|own| own >= next) {
+        return Ok(());
     }
+    let alter = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", name.quoted());
+    let alter = keeping_defaults(server, &alter).await?;
+    server.run(alter).await
 }
 
 async fn carry_sequence(link: &mut Link, name: &Name) -> Result<()> {

@@ -29,6 +29,11 @@ pub struct UnusedVirtualColumns {
     pub add: String,
 }
 
+/// A clause of `ALTER TABLE`, after a comma.
+pub fn set_default(column: &str, literal: &str) -> String {
+    format!(", ALTER COLUMN {} SET DEFAULT {literal}", quote_identifier(column))
+}
+
 impl<'a> ShownTable<'a> {
     /// `None` if there are none. `table` is the name for the statements.
     pub fn unused_virtual_columns(&self, table: &str) -> Option<UnusedVirtualColumns> {
@@ -51,12 +56,27 @@ impl<'a> ShownTable<'a> {
             }
             place = format!("AFTER {name}");
         }
-        let [drop, add] = [drops, adds].map(|it| format!("ALTER TABLE {table} {}", it.join(", ")));
+        let kept = self.kept_defaults();
+        let [drop, add] =
+            [drops, adds].map(|it| format!("ALTER TABLE {table} {}{kept}", it.join(", ")));
         (!names.is_empty() && self.is_plain_innodb()).then_some(UnusedVirtualColumns {
             names,
             drop,
             add,
         })
+    }
+
+    /// Any `ALTER TABLE` rounds the defaults of `FLOAT` columns to 6 digits. For an exact definition,
+    /// returns the clauses that prevent it, each after a comma.
+    pub fn kept_defaults(&self) -> String {
+        let clauses = self.float_defaults().filter(|(_, literal)| literal.contains('e'));
+        clauses.map(|(column, literal)| set_default(column, literal)).collect()
+    }
+
+    /// The `FLOAT` columns that have a literal as their default, each with that literal.
+    pub fn float_defaults(&self) -> impl Iterator<Item = (&str, &str)> {
+        let floats = self.columns().filter(|it| it.type_name == "float");
+        floats.filter_map(|it| Some((it.name.as_str(), &self.text[it.default_literal()?])))
     }
 
     /// The names of foreign keys that no statement can give. MariaDB's `RENAME TABLE` derives them.
@@ -89,7 +109,7 @@ impl<'a> ShownTable<'a> {
         }
         let is_fulltext =
             |it: &Element| it.index().is_some_and(|it| it.kind == IndexKind::FullText);
-        let add = |line| format!("ALTER TABLE {table} ADD {line}");
+        let add = |line| format!("ALTER TABLE {table} ADD {line}{}", self.kept_defaults());
         (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
     }
 

@@ -69,8 +69,12 @@ impl StandIns {
             // A virtual column touches no row.
             let alter = format!("ALTER TABLE {name} ALGORITHM = INSTANT,");
             for column in missing.values() {
-                session.run(&format!("{alter} ADD COLUMN {column} INT AS (NULL) VIRTUAL")).await?;
-                self.undo.push(format!("{alter} DROP COLUMN {column}"));
+                session
+                    .alter(&format!("{alter} ADD COLUMN {column} INT AS (NULL) VIRTUAL"))
+                    .await?;
+                self.undo.push(
+                    session.keeping_defaults(&format!("{alter} DROP COLUMN {column}")).await?,
+                );
             }
             return Ok(());
         }

@@ -61,7 +61,11 @@ impl Session {
     ) -> Result<(), Failure> {
         let mut attempts = 0;
         loop {
+            // It would limit our own queries, and limits no DDL.
+            let join_limit = self.exec.state.variable("max_join_size").cloned();
+            self.restore_variable("max_join_size", None);
             let changed = Box::pin(self.try_change_schema(ddl, &logged, deadline)).await;
+            self.restore_variable("max_join_size", join_limit);
             attempts += 1;
             if !matches!(&changed, Err(Failure::Sql(error)) if scratch_conflict::is_possible(error))
                 || attempts == scratch_conflict::ATTEMPTS_MAX

@@ -427,8 +427,9 @@ pub(super) async fn make_copy(
         retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None);
     let create = create.ok_or_else(|| not_found("CREATE TABLE"))?;
     let own = exec.state.clone();
-    let mode =
-        if ShownTable::parse(&text).subtracts_unsigned() { "NO_UNSIGNED_SUBTRACTION" } else { "" };
+    let signed =
+        ShownTable::parse(&text).subtracts_unsigned().then_some(",NO_UNSIGNED_SUBTRACTION");
+    let mode = format!("ALLOW_INVALID_DATES{}", signed.unwrap_or_default());
     let no_mode = SqlLiteral::text(mode.as_bytes(), None);
     let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
     let unmoded = exec.state.set_variable("sql_mode", no_mode);

@@ -209,7 +209,8 @@ async fn register_one(
         ..prepare::of_table(name, None, sql.as_bytes())
     };
     let mut state = SessionState::new(Names::utf8mb4(), Some(database));
-    for (variable, value) in [("foreign_key_checks", "0"), ("sql_mode", "'NO_ENGINE_SUBSTITUTION'")]
+    for (variable, value) in
+        [("foreign_key_checks", "0"), ("sql_mode", "'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES'")]
     {
         let set = state.set_variable(variable, SqlLiteral::from_trusted(value));
         set.map_err(|error| SqlError::internal(error.to_string()))?;

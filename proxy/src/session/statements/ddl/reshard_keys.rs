@@ -10,6 +10,7 @@ use super::{
 use crate::{
     cluster::{
         context::Shared,
+        exact_definition,
         schema::{self, full_name},
         schema_change::row_probe::{has_more_rows, owners},
     },
@@ -73,12 +74,22 @@ pub(super) async fn prepare(
 }
 
 async fn make(shared: &Arc<Shared>, wanted: SchemaChangeSpec) -> Result<(), SqlError> {
-    admin::make(shared, &SessionState::new(Names::utf8mb4(), None), wanted, |_| false).await
+    let mut state = SessionState::new(Names::utf8mb4(), None);
+    // The table may have been created in a lenient SQL mode.
+    let mode = SqlLiteral::from_trusted("'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'");
+    state.set_variable("sql_mode", mode).map_err(|error| SqlError::internal(error.to_string()))?;
+    admin::make(shared, &state, wanted, |_| false).await
 }
 
-fn altered(table: &Table, clauses: &str, undo: &str) -> SchemaChangeSpec {
+/// The clauses with which an ALTER TABLE keeps the table's defaults.
+async fn kept_defaults(shared: &Shared, name: &TableName) -> Result<String, SqlError> {
+    let shard = prepare::first_shard(&shared.meta.catalog())?;
+    exact_definition::kept_defaults(shared, shard, name).await
+}
+
+fn altered(table: &Table, [clauses, undo]: [&str; 2], defaults: &str) -> SchemaChangeSpec {
     let name = schema::name_of(table);
-    let sql = |clauses: &str| format!("ALTER TABLE {} {clauses}", full_name(&name));
+    let sql = |clauses: &str| format!("ALTER TABLE {} {clauses}{defaults}", full_name(&name));
     let Table { columns, unique_keys, auto_increment, .. } = table.clone();
     let (database, table_name) = (table.database.clone(), table.name.clone());
     SchemaChangeSpec {
@@ -141,6 +152,7 @@ pub(super) async fn add_row_id(
     client_zone: Option<&SqlLiteral>,
 ) -> Result<(), SqlError> {
     let state = rebuild_state(shared, name, client_zone).await?;
+    let defaults = kept_defaults(shared, name).await?;
     let mut table = table.clone();
     if !table.has_row_id() {
         let shard = prepare::first_shard(&shared.meta.catalog())?;
@@ -176,13 +188,13 @@ pub(super) async fn add_row_id(
             add += &format!(", {index}");
             undo += &format!(", DROP KEY {ROW_ID}");
         }
-        let mut wanted = altered(&table, &add, &undo);
+        let mut wanted = altered(&table, [&add, &undo], &defaults);
         wanted.also = vec![
             // The ids must rise in the order of the rows.
             format!(
                 "UPDATE {full} USE INDEX () SET {ROW_ID}={ROW_ID_DEFAULT}{kept} WHERE {ROW_ID} IS NULL"
             ),
-            format!("ALTER TABLE {full} MODIFY {}", row_id::column()),
+            format!("ALTER TABLE {full} MODIFY {}{defaults}", row_id::column()),
         ];
         admin::make(shared, &state, wanted, |_| false).await?;
     }
@@ -196,7 +208,7 @@ pub(super) async fn add_row_id(
         add += &format!(", DROP KEY {ROW_ID}");
         undo += &format!(", ADD {}", index.line);
     }
-    admin::make(shared, &state, altered(&table, &add, &undo), |_| false).await
+    admin::make(shared, &state, altered(&table, [&add, &undo], &defaults), |_| false).await
 }
 
 /// Builds a global index for a unique key online, then makes the shards' own index a plain one.
@@ -221,8 +233,9 @@ async fn make_global(
     let mut table = Table::clone(&table);
     table.unique_keys.retain(|other| other.name != key.name);
     let swap = |line: &str| format!("DROP INDEX {}, ADD {line}", quote_identifier(&key.name));
+    let plain = unique::plain_line(&index, Some(&key.line));
     let wanted =
-        altered(&table, &swap(&unique::plain_line(&index, Some(&key.line))), &swap(&key.line));
+        altered(&table, [&swap(&plain), &swap(&key.line)], &kept_defaults(shared, name).await?);
     make(
         shared,
         SchemaChangeSpec { online: true, told: ApplyDetection::Again(Vec::new()), ..wanted },

@@ -1,0 +1,57 @@
+//! Reads the stored defaults of columns, and keeps them through an `ALTER TABLE`.
+
+use crate::{ColumnCodec, Query, query::text};
+use shardline_lexer::SqlMode;
+use shardline_model::sql::quote_identifier;
+use shardline_syntax::ddl::{AlterTable, ShownTable, set_default};
+
+/// Any `ALTER TABLE` rounds the defaults of `FLOAT` columns to 6 digits. Returns the statement with
+/// the clauses that prevent it, and any other statement as it is. It must not redefine such a column.
+///
+/// # Errors
+/// A query fails, as when the table does not exist.
+pub async fn keeping_defaults<Q: Query>(server: &mut Q, sql: &str) -> Result<String, Q::Error> {
+    let mut kept = sql.to_owned();
+    let alter = sql
+        .starts_with("ALTER TABLE ")
+        .then(|| AlterTable::parse(sql.as_bytes(), SqlMode::default()));
+    let Some(table) = alter.flatten().map(|it| &sql[it.name.span]) else { return Ok(kept) };
+
+    let rows = server.query(format!("SHOW CREATE TABLE {table}").as_bytes()).await?;
+    let create = rows.first().map(|row| text(row, 1)).unwrap_or_default();
+    let shown = ShownTable::parse(&create);
+    for (column, printed) in Vec::from_iter(shown.float_defaults()) {
+        if let Some(exact) = unrounded_default(server, table, column, printed).await? {
+            kept += &set_default(column, &exact);
+        }
+    }
+    Ok(kept)
+}
+
+/// Returns the literal of a `FLOAT` column's default, if the `printed` one is another number.
+pub(super) async fn unrounded_default<Q: Query>(
+    server: &mut Q,
+    table: &str,
+    column: &str,
+    printed: &str,
+) -> Result<Option<String>, Q::Error> {
+    let codec = ColumnCodec::Float;
+    let default = codec.select(&format!("DEFAULT({})", quote_identifier(column)));
+    let Some(value) = evaluate(server, table, &default).await? else { return Ok(None) };
+    let exact = String::from_utf8_lossy(&codec.literal(Some(&value))).into_owned();
+    let bits = |text: &str| text.parse::<f64>().map(|it| (it as f32).to_bits());
+    Ok((bits(printed.trim_matches('\'')) != bits(&exact)).then_some(exact))
+}
+
+/// Evaluates a constant over a table. In WHERE, that happens even if it has no rows.
+pub(super) async fn evaluate<Q: Query>(
+    server: &mut Q,
+    table: &str,
+    constant: &str,
+) -> Result<Option<Vec<u8>>, Q::Error> {
+    server.query(b"SET @shardline_default = NULL").await?;
+    let condition = format!("LENGTH(@shardline_default := {constant}) >= 0");
+    server.query(format!("SELECT 1 FROM {table} WHERE {condition} LIMIT 1").as_bytes()).await?;
+    let rows = server.query(b"SELECT @shardline_default").await?;
+    Ok(rows.first().and_then(|row| Some(row.first()?.as_ref()?.to_vec())))
+}
