@@ -282,7 +282,7 @@ pub struct RestoreStartArguments {
     /// Also restore the accounts, console users, rules and settings that do not exist yet
     #[arg(long, env = "SHARDLINE_CONFIGURATION", value_parser = BoolishValueParser::new())]
     pub configuration: bool,
-    /// Number of sessions that write in parallel [default: 4]
+    /// Number of sessions that write in parallel [default: 8]
     #[arg(long, env = "SHARDLINE_WORKERS", value_name = "N")]
     pub workers: Option<u32>,
     /// Confirmation options.

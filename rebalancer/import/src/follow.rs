@@ -38,8 +38,8 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) use reader::Reader;
 
 /// The size at which a batch is committed, at the end of an origin's transaction.
-const BATCH_BYTES: usize = 2 << 20;
-const BATCH_ROWS: usize = 5_000;
+const BATCH_BYTES: usize = 8 << 20;
+const BATCH_ROWS: usize = 20_000;
 /// How often rows that do not match a table's definition make it be copied again.
 const MISMATCHES_MAX: u32 = 3;
 /// A schema change that is repeated finds its object, column or key present or absent.

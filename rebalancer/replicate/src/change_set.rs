@@ -34,6 +34,13 @@ impl<R> ChangeSet<R> {
             Some(row);
     }
 
+    /// Turns each row that is deleted and then written into an update.
+    pub fn merge_rewrites(&mut self) {
+        for change in self.0.values_mut().filter(|it| it.deletes && it.row.is_some()) {
+            (change.deletes, change.is_new) = (false, false);
+        }
+    }
+
     /// The number of changed rows.
     pub fn rows(&self) -> usize {
         self.0.len()

@@ -109,6 +109,11 @@ impl JobThrottle {
         self.foreground.lock().felt.is_some()
     }
 
+    /// Whether neither clients nor a rate limit slow the job down.
+    pub fn is_unlimited(&self) -> bool {
+        !self.is_throttling() && self.bytes_per_second().is_none()
+    }
+
     /// Waits for permission to start a chunk; drop the permit when the chunk is done. Under client
     /// load, only one chunk runs at a time.
     pub async fn acquire_chunk_permit(&self) -> Option<SemaphorePermit<'_>> {

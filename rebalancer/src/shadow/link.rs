@@ -46,6 +46,10 @@ const WHAT: &str = "preparing the shadow table";
 const LENIENT: &str = "/*M! SET STATEMENT innodb_strict_mode = 0 FOR */ ";
 /// How long a step copies before the driver looks at the catalog again.
 const SLICE: Duration = Duration::from_millis(300);
+/// The same at full speed. The shards wait for each other after a step.
+const UNLIMITED_SLICE: Duration = Duration::from_secs(3);
+/// For how long a verification shows that a server can read the table, unless the connection ends.
+const READ_VALID_FOR: Duration = Duration::from_secs(10);
 
 /// One shard of a schema change.
 pub(crate) struct ShardLink {
@@ -57,6 +61,8 @@ pub(crate) struct ShardLink {
     /// Where the next replay starts, if this process recorded it. It saves a search by GTID.
     pub(super) start: Option<(String, Position)>,
     verification: Option<Verification>,
+    /// When a verification on the current connection last finished reading both versions.
+    read_at: Option<Instant>,
     meter: ProgressCounters,
     /// How long the last catch-up took.
     lag: Option<Duration>,
@@ -73,6 +79,7 @@ impl ShardLink {
             replay: None,
             start: None,
             verification: None,
+            read_at: None,
             meter,
             lag: None,
         }
@@ -83,7 +90,7 @@ impl ShardLink {
         if let Some(session) = self.session.take() {
             return Ok(session);
         }
-        self.replay = None;
+        (self.replay, self.read_at) = (None, None);
         let mut session = Session::open(SIDE, &self.endpoint, WRITING).await?;
         let is_owner = || match (self.job.is_owner)() {
             true => Ok(()),
@@ -257,7 +264,9 @@ impl ShardLink {
             return Err(MoveError::Stopped);
         };
         let (before, begun) = (replay.copier.progress().clone(), Instant::now());
-        while begun.elapsed() < SLICE && replay.copy_chunk(&mut session, &self.job).await? {}
+        while begun.elapsed() < slice(&self.job)
+            && replay.copy_chunk(&mut session, &self.job).await?
+        {}
         let after = replay.copier.progress();
         self.meter.copied(after.rows - before.rows, after.bytes - before.bytes);
 
@@ -304,9 +313,12 @@ impl ShardLink {
         };
 
         let begun = Instant::now();
-        while !verification.is_done() && begun.elapsed() < SLICE {
+        while !verification.is_done() && begun.elapsed() < slice(job) {
             let chunk_begun = Instant::now();
             verification.advance(&mut session, replay, job).await?;
+            if verification.is_done() {
+                self.read_at = Some(Instant::now());
+            }
             job.pace.yield_to_clients(chunk_begun.elapsed()).await;
         }
         self.session = Some(session);
@@ -320,8 +332,9 @@ impl ShardLink {
         statements
     }
 
-    /// Fails if the unused table has rows, and the live one cannot be read. For an incomplete copy it
-    /// reads only the beginning, so that a cancellation stays quick.
+    /// Fails if the unused table has rows, and the live one cannot be read. It reads only the
+    /// beginning if a verification has just read all of it, or if the copy is incomplete, so that a
+    /// cancellation stays quick.
     async fn read_live_table(&self, session: &mut Session) -> Result<(), MoveError> {
         let copied = flow::read_copy_progress(session, &self.job.names, 1).await?;
         let Some(copied) = copied.first().filter(|it| it.done || it.rows > 0) else {
@@ -330,7 +343,8 @@ impl ShardLink {
         let (table, name) = (&self.job.table, self.job.sql_name());
         match KeyedTable::read(session, &table.database, &table.name).await? {
             Some(rows) => {
-                let chunks_max = if copied.done { u64::MAX } else { 1 };
+                let was_read = self.read_at.is_some_and(|it| it.elapsed() < READ_VALID_FOR);
+                let chunks_max = if copied.done && !was_read { u64::MAX } else { 1 };
                 surviving_copy::read(session, &table.database, &table.name, &rows, chunks_max).await
             }
             None => Err(MoveError::LastCopy {
@@ -343,10 +357,10 @@ impl ShardLink {
     /// Deletes the copy's state, so that it starts again. Also drops the table that is not in use.
     pub(crate) async fn clear(&mut self) -> Result<(), MoveError> {
         const WHAT: &str = "dropping the unused table";
-        self.stop();
-        self.start = None;
+        (self.replay, self.start, self.lag) = (None, None, None);
         self.reset_verified();
         let mut session = self.take_session().await?;
+        session.run(WHAT, WRITING.as_bytes()).await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
         self.read_live_table(&mut session).await?;
@@ -355,6 +369,10 @@ impl ShardLink {
         let dropped = dropped_values::table(&self.job);
         session.one(WHAT, &format!("DROP TABLE IF EXISTS {new}, {old}, {dropped}")).await.map(drop)
     }
+}
+
+fn slice(job: &ShadowJob) -> Duration {
+    if job.pace.is_unlimited() { UNLIMITED_SLICE } else { SLICE }
 }
 
 /// The database and name of each version, while rows are copied in `direction`: source, then target.
@@ -441,7 +459,11 @@ fn copy_settings(job: &ShadowJob, family: Family) -> String {
     };
     let variables = job.settings.variables.iter();
     let client: String = variables
-        .filter(|(name, _)| name == "lc_time_names" || name.starts_with('@') || is_unlogged(name))
+        .filter(|(name, _)| {
+            ["lc_time_names", "check_constraint_checks"].contains(&name.as_str())
+                || name.starts_with('@')
+                || is_unlogged(name)
+        })
         .map(|(name, value)| format!(", {name} = {value}"))
         .collect();
     format!("SET explicit_defaults_for_timestamp = 1, {own}{client}")

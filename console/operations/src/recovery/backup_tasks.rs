@@ -14,6 +14,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// Default number of parallel sessions.
 pub(super) const WORKERS: u32 = 4;
+/// The same for a restore, whose sessions wait for the servers most of the time.
+pub(super) const RESTORE_WORKERS: u32 = 8;
 const WORKERS_MAX: u32 = 32;
 /// Maximum attempts to store the final state of a task.
 const ATTEMPTS_MAX: u32 = 30;

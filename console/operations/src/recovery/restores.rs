@@ -4,7 +4,7 @@
 
 use super::{
     Recovery,
-    backup_tasks::{INTERRUPTED, RUNNING, TaskGuard, TaskRecord, workers},
+    backup_tasks::{INTERRUPTED, RESTORE_WORKERS, RUNNING, TaskGuard, TaskRecord, workers},
     backups::{COMPLETE, FAILED, bounded, encrypted_error, keys},
 };
 use schemars::JsonSchema;
@@ -315,7 +315,8 @@ impl Recovery {
         self: &Arc<Self>,
         request: RestoreRequest,
     ) -> Result<RestoreView, OperationError> {
-        let (workers, login) = (workers(request.workers)?, self.own_login()?);
+        let (workers, login) =
+            (workers(request.workers.or(Some(RESTORE_WORKERS)))?, self.own_login()?);
         if request.dry_run {
             return Err(OperationError::usage("send a dry run to /restores:plan"));
         }

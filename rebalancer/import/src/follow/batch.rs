@@ -122,7 +122,10 @@ impl Batch {
 /// Divides changes among the shards. Deletes come first, as they free unique values.
 fn split(tables: Tables, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
     let [mut deletes, mut writes]: [BTreeMap<Option<ShardId>, Vec<Step>>; 2] = Default::default();
-    for (shape, changes) in tables.into_values() {
+    for (shape, mut changes) in tables.into_values() {
+        if !shape.reinserts {
+            changes.merge_rewrites();
+        }
         let destination = destination(&shape);
         let mut deleted = BTreeMap::<_, Vec<Key>>::new();
         for key in changes.deleted() {
@@ -185,7 +188,7 @@ mod tests {
         let changes = [("", "100"), ("100", "101"), ("200", "300"), ("400", ""), ("", "401")];
         assert_eq!(
             steps(shape(&["a"]).unwrap(), &changes),
-            ["delete 2,4", "replace (3,0,0)", "insert (1,0,1),(4,0,1)"]
+            ["delete 2", "replace (3,0,0),(4,0,1)", "insert (1,0,1)"]
         );
     }
 
