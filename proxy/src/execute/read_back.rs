@@ -217,6 +217,17 @@ impl ServerPart {
         let result =
             in_utf8(connection, &state, &format!("SELECT {}{ONE}", items.join(", "))).await?;
         let mode = self.keep(&variables, &result, &mut state)?;
+        let values =
+            result.rows.first().and_then(|row| row.get(variables.len()..)).unwrap_or_default();
+        for (name, pair) in self.user_variables.iter().zip(values.chunks(2)) {
+            if let [Some(text), Some(collation)] = pair
+                && may_be_converted(text, collation)
+                && let Some(exact) =
+                    Box::pin(stored_string(connection, name, text, collation)).await?
+            {
+                state.set_user_variable(name, exact).map_err(state_error)?;
+            }
+        }
         if let Some(place) = variables.iter().position(|name| name == "timestamp") {
             // An unpinned `timestamp` also returns a value, which must not pin other connections.
             let again =
@@ -274,6 +285,43 @@ impl ServerPart {
 
 /// Suffix for single-row queries, because `sql_select_limit` may be 0.
 pub(crate) const ONE: &str = " LIMIT 1";
+
+/// Whether the UTF-8 `text` of a string with this collation may convert back to other bytes.
+fn may_be_converted(text: &[u8], collation: &[u8]) -> bool {
+    let is_exact =
+        ["utf8", "latin1_", "binary"].iter().any(|it| collation.starts_with(it.as_bytes()));
+    // Some character sets have two codes for an ASCII punctuation mark.
+    !is_exact && !text.iter().all(|it| it.is_ascii_alphanumeric() || *it == b' ')
+}
+
+/// Returns the literal of a user variable's own bytes, if its UTF-8 `text` gives other ones.
+async fn stored_string(
+    connection: &mut BackendConnection,
+    name: &str,
+    text: &[u8],
+    collation: &[u8],
+) -> Result<Option<SqlLiteral>, BackendFailure> {
+    let collation = String::from_utf8_lossy(collation);
+    let converted = SqlLiteral::text(text, Some(&collation));
+    let converted = converted.map_err(|error| SqlError::internal(error.to_string()))?;
+    let stored = format!("CAST(@{} AS BINARY)", quote_identifier(name));
+    // MySQL prints a lone surrogate, but rejects it in a literal.
+    let converted = if str::from_utf8(text).is_ok() { converted.as_str() } else { "NULL" };
+    let sql = format!("SELECT NULLIF({stored}, CAST({converted} AS BINARY)){ONE}");
+    let found = connection.query_rows(sql.as_bytes(), TextLimits::default()).await?;
+    Ok(first_value(&found).map(|bytes| {
+        let mut literal = Vec::new();
+        shardline_codec::push_hex(
+            &mut literal,
+            collation.split('_').next().unwrap_or_default(),
+            &bytes,
+        );
+        SqlLiteral::from_trusted(&format!(
+            "{} COLLATE {collation}",
+            String::from_utf8_lossy(&literal)
+        ))
+    }))
+}
 
 async fn read_names(connection: &mut BackendConnection) -> Result<Names, BackendFailure> {
     let sql = format!(

@@ -23,6 +23,22 @@ async fn cascades_find_legacy_keys_and_alter_accepts_wait() -> Result<()> {
         "UPDATE maker SET name = '日本' WHERE id = 2",
     ];
     sql::run(&mut client, &script).await?;
+    for (charset, bytes) in [
+        ("cp932", "87908740"),
+        ("ujis", "8FA2B7"),
+        ("cp1250", "81"),
+        ("cp1251", "E0"),
+        ("ucs2", "D800"),
+    ] {
+        sql::run(&mut client, &[format!("SET @kept = _{charset} x'{bytes}'")]).await?;
+        for id in 1..=3 {
+            let read = format!(
+                "SELECT HEX(@kept), CHARSET(@kept), COUNT(*) >= 0 FROM item WHERE id = {id}"
+            );
+            let found = sql::rows(&mut client, &read).await?;
+            ensure!(found == [[bytes, charset, "1"]], "{charset}: {found:?}");
+        }
+    }
     for query in ["SELECT name FROM maker ORDER BY id", "SELECT maker FROM item ORDER BY id"] {
         let left = sql::rows(&mut client, query).await?.concat();
         ensure!(left == ["日本", "大阪"], "{query}: {left:?}");
