@@ -108,6 +108,15 @@ where
     let mut servers = Servers { sender, receiver, drained };
     for table in tables {
         let schema = compare_definitions(&mut servers.sender, &mut servers.receiver, table).await?;
+        let received =
+            Table::read(&mut servers.receiver, to, table.number, &spec.tables[table.number])
+                .await?;
+        if let Some(trigger) = received.definition.triggers.first() {
+            let reason = format!(
+                "the receiving server has its own trigger {trigger}; drop it, then resume the job"
+            );
+            return Err(MoveError::Row { table: table.name.clone(), reason });
+        }
         if let Some(problem) = find_local_index(&mut servers.sender, &schema, usize::MAX).await? {
             return Err(MoveError::Row {
                 table: table.name.clone(),

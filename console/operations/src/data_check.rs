@@ -10,6 +10,7 @@ mod sql;
 
 mod confirm;
 mod definitions;
+mod imported;
 mod loaded_rows;
 mod renumbered;
 mod replay;
@@ -254,7 +255,7 @@ impl Check<'_> {
                 };
                 scan::check(
                     self.control,
-                    self.supervisor,
+                    Some(self.supervisor),
                     &subject,
                     &self.authority,
                     saved,

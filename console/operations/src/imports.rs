@@ -12,7 +12,7 @@ use shardline_admin::error::OperationError;
 use shardline_base::{Shutdown, unix_s};
 use shardline_config::seed::server_address;
 use shardline_import::{
-    Host, ImportError, Importer,
+    Host, ImportError, Importer, Inconsistency,
     check::{self, Checked},
     job::{self, CONTROLS, Control, JOBS, Job, Request, Settings},
 };
@@ -86,6 +86,20 @@ impl Host for Process {
 
     fn shards_reached(&self, database: Option<&str>, sql: &str) -> Option<usize> {
         self.inside.get()?.shards_reached(database, sql)
+    }
+
+    fn compare_shards(
+        &self,
+        databases: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<Inconsistency>, String>> {
+        Box::pin(async move {
+            self.control.compare_shards(&databases).await.map_err(|error| error.message)
+        })
+    }
+
+    fn compare_copies(&self, databases: Vec<String>) -> BoxFuture<'static, Vec<Inconsistency>> {
+        let control = self.control.clone();
+        Box::pin(async move { control.compare_copies(&databases).await })
     }
 
     fn set_binlog(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), String>> {

@@ -79,6 +79,14 @@ impl TableSchema {
         ShownTable::parse(&self.create).comparable()
     }
 
+    /// Its lines, since the order of indexes does not matter.
+    pub fn comparable_lines(&self) -> std::collections::BTreeSet<String> {
+        self.comparable_definition()
+            .lines()
+            .map(|line| line.trim_end_matches(',').to_owned())
+            .collect()
+    }
+
     /// See [`ShownTable::kept_defaults`].
     pub fn kept_defaults(&self) -> String {
         ShownTable::parse(&self.create).kept_defaults()

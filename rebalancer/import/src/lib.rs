@@ -48,6 +48,17 @@ pub use error::ImportError;
 /// How often an idle process looks for imports.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// A difference within the cluster, which reading a table through a proxy does not show.
+#[derive(Clone, Debug)]
+pub struct Inconsistency {
+    /// The table's database.
+    pub database: String,
+    /// The table's name.
+    pub table: String,
+    /// What differs.
+    pub problem: String,
+}
+
 /// What an import needs from the process that runs it.
 pub trait Host: Send + Sync + 'static {
     /// The peer login of its proxy; `None` without a backend password.
@@ -58,6 +69,13 @@ pub trait Host: Send + Sync + 'static {
     fn take_samples(&self) -> Sampled;
     /// Counts the shards that a statement would reach; `None` if it cannot be planned.
     fn shards_reached(&self, database: Option<&str>, sql: &str) -> Option<usize>;
+    /// Returns the tables of these databases whose definitions differ between shards.
+    fn compare_shards(
+        &self,
+        databases: Vec<String>,
+    ) -> BoxFuture<'_, Result<Vec<Inconsistency>, String>>;
+    /// Returns those whose broadcast copies or global indexes are wrong. They may be written meanwhile.
+    fn compare_copies(&self, databases: Vec<String>) -> BoxFuture<'static, Vec<Inconsistency>>;
     /// Enables or disables the cluster binlog.
     fn set_binlog(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), String>>;
 }

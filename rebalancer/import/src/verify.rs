@@ -6,6 +6,7 @@
 mod row_contents;
 
 use crate::{
+    Inconsistency,
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, Verification},
     link::Link,
@@ -31,6 +32,8 @@ const LOCKED_MAX: usize = 500;
 /// The number of rows that are read under locks before the target catches up.
 const LOCKED_AT_ONCE: usize = 16;
 const DOCUMENTS_AT_ONCE: usize = 100;
+/// How often the follower catches up while the shards are compared.
+const CHECK_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 const LOCKING: &str = "LOCK IN SHARE MODE";
 
 struct Following<'a>(&'a mut Link, &'a mut Tracker);
@@ -90,6 +93,9 @@ impl Link {
                     .await
                     .map_err(|it| it.during(format!("verify {name}")))?;
             }
+            if self.target.side == shardline_model::import::Side::Cluster {
+                Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
+            }
             Ok(())
         };
         let verified: Result<()> = verified.await;
@@ -100,6 +106,43 @@ impl Link {
             tracker.job.switch.written_directly.clear();
         }
         tracker.job.verification = Some(Verification { at_unix_s: unix_s(), ..result });
+        Ok(())
+    }
+
+    /// A proxy reads one shard's definition and one copy of a broadcast table, and a scan uses no
+    /// global index. This compares the others with them.
+    async fn verify_shards(
+        &mut self,
+        repairs: bool,
+        result: &mut Verification,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let (importer, databases) =
+            (tracker.importer.clone(), tracker.job.settings.databases.clone());
+        let mut found =
+            importer.host.compare_shards(databases.clone()).await.map_err(ImportError::Metadata)?;
+        let mut check = tokio::task::JoinSet::new();
+        check.spawn(importer.host.compare_copies(databases));
+        let checked = loop {
+            if let Ok(checked) = tokio::time::timeout(CHECK_PAUSE, check.join_next()).await {
+                break checked.and_then(std::result::Result::ok);
+            }
+            self.catch_up(tracker).await?;
+        };
+        found
+            .extend(checked.ok_or_else(|| {
+                ImportError::Blocked("the check of the shards has failed".into())
+            })?);
+
+        let mut tables = BTreeSet::new();
+        for Inconsistency { database, table, problem } in found {
+            let name = Name(database, table);
+            result.add(&name, job::shortened(problem), DifferenceKind::Changed, repairs);
+            tables.insert(name);
+        }
+        if repairs && !tables.is_empty() {
+            self.copy_anew(&Vec::from_iter(tables), tracker).await?;
+        }
         Ok(())
     }
 

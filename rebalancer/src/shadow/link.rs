@@ -37,6 +37,7 @@ use shardline_mysql::account::Endpoint;
 use shardline_replicate::verify::virtual_index::{SAMPLE_ROWS, is_from_other_zone};
 use shardline_replicate::{checkpoint::CopyProgress, chunk::KeyedTable, copy::Copier};
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -240,6 +241,10 @@ impl ShardLink {
             check_expression_indexes(&mut session, &names).await?;
         }
         let target = job.versions(direction).0;
+        if job.settings.variables.iter().any(|(name, _)| affects_expressions(name)) {
+            // A server may take these settings from the session that opened the table.
+            session.one(WHAT, &format!("FLUSH LOCAL TABLES {target}")).await?;
+        }
         let dropped =
             DroppedValues::open(&mut session, &job, &names[1], mapping, source.primary.len())
                 .await?;
@@ -276,6 +281,20 @@ impl ShardLink {
         self.lag = replay.pending.is_empty().then(|| begun.elapsed());
         self.session = Some(session);
         Ok(changes > 0 || !replay.copier.progress().done)
+    }
+
+    /// Reads the definitions of the table and of its unused version, in a form that shards can compare.
+    pub(crate) async fn definitions(
+        &mut self,
+        direction: Direction,
+    ) -> Result<[BTreeSet<String>; 2], MoveError> {
+        let mut session = self.take_session().await?;
+        let mut both: [BTreeSet<String>; 2] = Default::default();
+        for (lines, (database, name)) in both.iter_mut().zip(table_names(&self.job, direction)) {
+            *lines = session.read_table(&database, &name).await?.comparable_lines();
+        }
+        self.session = Some(session);
+        Ok(both)
     }
 
     pub(crate) fn is_verified(&self) -> bool {
@@ -451,6 +470,10 @@ async fn check_expression_indexes(
     Ok(())
 }
 
+fn affects_expressions(variable: &str) -> bool {
+    variable == "lc_time_names" || is_unlogged(variable)
+}
+
 /// The settings that the copy needs beyond [`WRITING`].
 fn copy_settings(job: &ShadowJob, family: Family) -> String {
     let own = match family {
@@ -460,9 +483,7 @@ fn copy_settings(job: &ShadowJob, family: Family) -> String {
     let variables = job.settings.variables.iter();
     let client: String = variables
         .filter(|(name, _)| {
-            ["lc_time_names", "check_constraint_checks"].contains(&name.as_str())
-                || name.starts_with('@')
-                || is_unlogged(name)
+            affects_expressions(name) || name == "check_constraint_checks" || name.starts_with('@')
         })
         .map(|(name, value)| format!(", {name} = {value}"))
         .collect();

@@ -129,3 +129,45 @@ async fn programs_keep_their_strings_and_database_collation_on_both_sides() -> R
     ensure!(found == expected, "the old server has {found:?}, not {expected:?}");
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_difference_between_shards_stops_the_cutover() -> Result<()> {
+        let source = Source::start("d").await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.rate (id INT PRIMARY KEY, percent INT)",
+            "CREATE TABLE d.account (id INT PRIMARY KEY, number INT UNIQUE, balance INT DEFAULT 0)",
+            "INSERT INTO d.rate VALUES (1, 10)",
+            "INSERT INTO d.account (id, number) VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)",
+        ];
+        source.run(&setup).await?;
+        let rules = "apiVersion: shardline/v1\nshards: 2\ndatabases:\n  d:\n    create: false\n    tables:\n      \
+                     rate: {broadcast: true}\n      account: {shard_by: hash(id)}\n";
+        let cluster = UpCluster::start(&["--compute", "0"], Some(rules)).await?;
+        let import = ImportCommand::of(&cluster);
+        import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+
+        let cutover = "cutover 1 --yes --old-server unchanged";
+        for shard in ["s1", "s2"] {
+            let mut server = cluster.connect_shard(shard).await?;
+            for damage in [
+                "UPDATE d.rate SET percent = 99",
+                "DELETE FROM d.INDEX",
+                "ALTER TABLE d.account ALTER balance SET DEFAULT 1",
+            ] {
+                let index = sql::value(&mut server, "SHOW TABLES FROM d LIKE '\\_%'").await?;
+                sql::run(&mut server, &[damage.replace("INDEX", &index)]).await?;
+                let (code, _, message) = import.output(cutover).await?;
+                ensure!(
+                    code != Some(0) && message.contains("rows differ"),
+                    "{shard}: {damage}: {message}"
+                );
+                import.ends_with(0, "verify 1 --repair").await?;
+            }
+        }
+        import.ends_with(0, cutover).await.map(drop)
+    }
+}

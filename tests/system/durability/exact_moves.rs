@@ -85,8 +85,15 @@ async fn a_changed_copy_stops_the_cutover_and_the_rollback() -> Result<()> {
                 "UPDATE d.t SET at = at - INTERVAL 1 SECOND".to_owned(),
             ]
         };
-        sql::run(&mut shard, &compute_in("+00:00")).await?;
+        let trigger = "CREATE TRIGGER d.own BEFORE INSERT ON d.t FOR EACH ROW SET NEW.at = NULL";
+        sql::run(&mut shard, &["SET sql_log_bin = 0", trigger]).await?;
         steer(&cluster, verb, &job).await?;
+        let (_, outcome) = newest_job(&cluster, "failed").await?;
+        ensure!(outcome.contains("has its own trigger"), "{outcome}");
+        sql::run(&mut shard, &["DROP TRIGGER d.own"]).await?;
+
+        sql::run(&mut shard, &compute_in("+00:00")).await?;
+        steer(&cluster, "resume", &job).await?;
         let (_, outcome) = newest_job(&cluster, "failed").await?;
         ensure!(outcome.contains("has different values"), "{outcome}");
         sql::run(&mut shard, &compute_in("+08:00")).await?;

@@ -317,3 +317,53 @@ async fn mariadb_fills_a_new_column_with_the_default_database() -> Result<()> {
     ensure!(names == [["d"]; 4], "{names:?}");
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_changed_definition_of_one_shadow_table_stops_the_cutover() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut proxy, mut server) =
+            (cluster.connect().await?, cluster.connect_shard("s2").await?);
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, m INT DEFAULT 0) SHARD BY HASH (id)",
+            "INSERT INTO d.t (id) VALUES (1), (2), (3)",
+        ];
+        sql::run(&mut proxy, &setup).await?;
+        let job = start(&mut proxy, "ALTER TABLE d.t MODIFY n BIGINT ASYNC UNTIL READY").await?;
+        reach(&mut proxy, &job, "ready").await?;
+        let copy = sql::value(&mut server, "SHOW TABLES FROM _shardline LIKE 'shadow%new'").await?;
+        let set_default =
+            |value: u8| format!("ALTER TABLE _shardline.{copy} ALTER m SET DEFAULT {value}");
+
+        sql::run(&mut server, &[set_default(100)]).await?;
+        steer(&mut proxy, "cutover", &job).await?;
+        wait::until("the job fails", HANG, async || {
+            let jobs =
+                sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?.concat().join(" ");
+            ensure!(jobs.contains("its shadow table differs from that of shard s1"), "{jobs}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut server, &[set_default(0)]).await?;
+        steer(&mut proxy, "resume", &job).await?;
+        reach(&mut proxy, &job, "watching").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn new_columns_follow_the_locale_of_the_session() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, day DATE", "VALUES (1, '2020-03-01')").await?;
+        sql::run(&mut pair.proxy, &["SET lc_time_names = 'de_DE'"]).await?;
+        let alter = "ALTER TABLE t ADD month VARCHAR(20) DEFAULT (MONTHNAME(day)) ASYNC";
+        let job = start(&mut pair.proxy, alter).await?;
+        reach(&mut pair.proxy, &job, "watching").await?;
+        ensure!(
+            sql::value(&mut pair.proxy, "SELECT HEX(CONVERT(month USING utf8mb4)) FROM t").await?
+                == "4DC3A4727A"
+        );
+        Ok(())
+    }
+}

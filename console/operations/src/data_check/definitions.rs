@@ -134,9 +134,8 @@ impl<'a> Definitions<'a> {
         let mut tables = BTreeMap::new();
         for database in &databases {
             for name in session.texts(&list_sql("TABLE", database)).await?.concat() {
-                let create = session.read_table(database, &name).await?.comparable_definition();
-                let lines = create.lines().map(|line| line.trim_end_matches(',').to_owned());
-                tables.insert((database.clone(), name), lines.collect());
+                let lines = session.read_table(database, &name).await?.comparable_lines();
+                tables.insert((database.clone(), name), lines);
             }
         }
         let objects = objects::read(&mut session, &databases).await?;

@@ -44,7 +44,8 @@ pub(super) type SavedSelections = tokio::sync::Mutex<BTreeSet<(ShardId, String, 
 /// The check of one subject, on the catalog that it was planned with.
 pub(super) struct Scan<'a> {
     pub(super) control: &'a ControlPlane,
-    supervisor: &'a Supervisor,
+    /// `None` for a check that repairs nothing.
+    supervisor: Option<&'a Supervisor>,
     pub(super) catalog: Catalog,
     subject: &'a Subject,
     authority: &'a Authority,
@@ -78,7 +79,9 @@ impl<'a> Connections<'a> {
             Entry::Vacant(place) => {
                 let account = &self.scan.control.account;
                 let mut server = Server::connect_primary(self.scan.shard(shard)?, account).await?;
-                self.scan.supervisor.admit_connection(shard, Instant::now()).await?;
+                if let Some(supervisor) = self.scan.supervisor {
+                    supervisor.admit_connection(shard, Instant::now()).await?;
+                }
                 for sql in self.settings {
                     server.run(sql).await?;
                 }
@@ -92,7 +95,7 @@ impl<'a> Connections<'a> {
 /// Checks a subject, and adds the results to `report`.
 pub(super) async fn check(
     control: &ControlPlane,
-    supervisor: &Supervisor,
+    supervisor: Option<&Supervisor>,
     subject: &Subject,
     authority: &Authority,
     saved: &SavedSelections,
@@ -138,6 +141,11 @@ pub(super) async fn check(
 }
 
 impl Scan<'_> {
+    fn supervisor(&self) -> Result<&Supervisor, OperationError> {
+        self.supervisor
+            .ok_or_else(|| OperationError::precondition("read_only", "this check cannot repair"))
+    }
+
     pub(super) fn shard(&self, id: ShardId) -> Result<&Shard, OperationError> {
         let shard = self.catalog.shards.get(&id).map(AsRef::as_ref);
         shard.ok_or_else(|| OperationError::not_found("shard", id))
@@ -235,9 +243,9 @@ impl Scan<'_> {
                 table: Some(table.id).filter(|_| !matches!(self.subject, Subject::Recycled(_))),
             };
             if matches!(comparison.repair, Some(Repair::DeleteDuplicate { .. })) {
-                self.supervisor.save_misplaced_rows(self.shard(*shard)?, rows).await?;
+                self.supervisor()?.save_misplaced_rows(self.shard(*shard)?, rows).await?;
             } else {
-                self.supervisor.save_before_repair(self.shard(*shard)?, rows).await?;
+                self.supervisor()?.save_before_repair(self.shard(*shard)?, rows).await?;
             }
             self.saved.lock().await.insert(selection);
         }

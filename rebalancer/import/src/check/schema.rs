@@ -245,6 +245,12 @@ fn check_table(
             format!("ALTER TABLE {} ENGINE=InnoDB", name.quoted()),
         );
     }
+    if dialect.family == shardline_binlog::Family::Mariadb {
+        for lost in ShownTable::parse(&table.create).lost_on_mariadb() {
+            let message = format!("On MariaDB, {name} would lose {lost}.");
+            report.add(Warning, "table", message, "Use MySQL shards to keep that.");
+        }
+    }
     for key in ShownTable::parse(&table.create).foreign_keys(&name.0) {
         if !databases.contains(&key.parent_database) {
             let message =

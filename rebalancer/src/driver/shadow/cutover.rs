@@ -55,6 +55,7 @@ impl ShadowRun {
         let attachments =
             self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
         let attachments = Arc::new(attachments);
+        self.compare_definitions(direction).await?;
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();
         let prepared = self.prepare_swap(one, (&catalog, &attachments), direction).await;
@@ -78,6 +79,27 @@ impl ShadowRun {
                 self.last_error = Some(format!("cutover postponed: {reason}"));
             }
             Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Fails if shards with the same table have different shadow tables.
+    async fn compare_definitions(&mut self, direction: Direction) -> Result<(), ShardError> {
+        let found =
+            all(join_all(self.links.iter_mut().map(|link| link.definitions(direction))).await)?;
+        for (at, [live, unused]) in found.iter().enumerate() {
+            let Some(first) = found.iter().position(|it| it[0] == *live) else { continue };
+            if let Some(line) = unused.symmetric_difference(&found[first][1]).next() {
+                let other = self.driver.meta.catalog().shard_name(self.links[first].shard);
+                let reason = format!(
+                    "its shadow table differs from that of shard {other} in \"{}\"; correct it, then resume the job",
+                    line.trim()
+                );
+                return Err((
+                    at,
+                    crate::MoveError::Row { table: self.job.table.name.clone(), reason },
+                ));
+            }
         }
         Ok(())
     }

@@ -8,6 +8,16 @@ const INVISIBLE: &str = "/*!80023 INVISIBLE */";
 pub(super) const NOT_ENFORCED: &str = "/*!80016 NOT ENFORCED */";
 
 impl ShownTable<'_> {
+    /// Names what [`Self::for_mariadb`] loses of a table from MySQL.
+    pub fn lost_on_mariadb(&self) -> Vec<&'static str> {
+        let marks = [
+            (NOT_ENFORCED, "its CHECK constraints that are not enforced"),
+            (" /*!80003 SRID ", "the restriction of a column to one SRID"),
+            (" /*!80000 INVISIBLE */", "the invisibility of an index"),
+        ];
+        marks.into_iter().filter(|(mark, _)| self.text.contains(mark)).map(|it| it.1).collect()
+    }
+
     /// The text for a utf8mb4 session on MariaDB. It has no CHECK that is not enforced.
     pub fn for_mariadb(&self) -> String {
         let text = if self.text.contains(NOT_ENFORCED) {
@@ -61,6 +71,7 @@ mod tests {
     fn comments_and_introducers_keep_their_meaning() {
         let mysql = "CREATE TABLE t (a text DEFAULT (_utf8mb4'é') /*!80023 INVISIBLE */, \
             b int COMMENT '/*!80023 INVISIBLE */', CHECK (a <> _latin1'é'), CHECK (b) /*!80016 NOT ENFORCED */)";
+        assert_eq!(ShownTable::parse(mysql).lost_on_mariadb().len(), 1);
         assert_eq!(
             ShownTable::parse(mysql).for_mariadb(),
             "CREATE TABLE t (\n  a text DEFAULT ('é') INVISIBLE,\n  b int COMMENT '/*!80023 INVISIBLE */',\n  \

@@ -1,0 +1,78 @@
+//! The part of the data check that an import's verification needs. It changes nothing.
+
+use super::{
+    plan::{Authority, Subject},
+    report::ObjectReport,
+    scan,
+};
+use crate::control::ControlPlane;
+use shardline_admin::error::OperationError;
+use shardline_backup::logical::session::Session;
+use shardline_import::Inconsistency;
+use shardline_model::catalog::{Catalog, Table, TableKind};
+use std::collections::BTreeMap;
+
+fn tables_of<'c>(catalog: &'c Catalog, databases: &[String]) -> Vec<&'c Table> {
+    let tables = catalog.tables().filter(|it| databases.contains(&it.database));
+    tables
+        .filter(|it| !it.is_view() && !catalog.is_global_index(it.id))
+        .map(AsRef::as_ref)
+        .collect()
+}
+
+fn inconsistency(table: &Table, problem: String) -> Inconsistency {
+    Inconsistency { database: table.database.clone(), table: table.name.clone(), problem }
+}
+
+impl ControlPlane {
+    /// Returns the tables of these databases whose definitions differ between shards.
+    pub(crate) async fn compare_shards(
+        &self,
+        databases: &[String],
+    ) -> Result<Vec<Inconsistency>, OperationError> {
+        let catalog = self.catalog();
+        let (mut expected, mut found) = (BTreeMap::new(), Vec::new());
+        for shard in catalog.shards.values().filter(|it| !catalog.is_joining(it.id)) {
+            let mut session = Session::on_server(&shard.primary, &self.account).await?;
+            for table in tables_of(&catalog, databases) {
+                let lines =
+                    session.read_table(&table.database, &table.name).await?.comparable_lines();
+                let (first, wanted) =
+                    expected.entry(table.id).or_insert((&shard.name, lines.clone()));
+                if *wanted != lines {
+                    found.push(inconsistency(
+                        table,
+                        format!("its definition on {first} and on {}", shard.name),
+                    ));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns those whose broadcast copies or global indexes are wrong.
+    pub(crate) async fn compare_copies(&self, databases: &[String]) -> Vec<Inconsistency> {
+        let catalog = self.catalog();
+        let authority = Authority {
+            repairs: false,
+            chosen: None,
+            outdated: Default::default(),
+            loaded: Default::default(),
+        };
+        let mut found = Vec::new();
+        for table in tables_of(&catalog, databases) {
+            let copies =
+                (table.kind == TableKind::Broadcast).then_some(Subject::Broadcast(table.id));
+            let indexes =
+                catalog.global_indexes_of(table.id).map(|it| Subject::GlobalIndex(it.table));
+            for subject in Vec::from_iter(copies.into_iter().chain(indexes)) {
+                let object = format!("{}.{}", table.database, table.name);
+                let mut report = ObjectReport { object, ..ObjectReport::default() };
+                scan::check(self, None, &subject, &authority, &Default::default(), &mut report)
+                    .await;
+                found.extend(report.rows.into_iter().take(1).map(|row| inconsistency(table, row)));
+            }
+        }
+        found
+    }
+}
