@@ -45,6 +45,13 @@ impl Query for Session {
     }
 }
 
+fn unreadable(error: ReadError<MoveError>) -> MoveError {
+    match error {
+        ReadError::Query(error) => error,
+        ReadError::Inexact { table, reason } => MoveError::Row { table, reason },
+    }
+}
+
 impl Session {
     /// Runs a statement of our own. An `ALTER TABLE` keeps the table's defaults.
     pub(crate) async fn change_schema(
@@ -52,7 +59,8 @@ impl Session {
         what: &'static str,
         sql: &str,
     ) -> Result<(), MoveError> {
-        let sql = shardline_codec::definition::keeping_defaults(self, sql).await?;
+        let sql =
+            shardline_codec::definition::keeping_defaults(self, sql).await.map_err(unreadable)?;
         self.one(what, &sql).await.map(drop)
     }
 
@@ -97,10 +105,7 @@ impl Session {
         database: &str,
         table: &str,
     ) -> Result<TableSchema, MoveError> {
-        read_table(self, database, table).await.map_err(|error| match error {
-            ReadError::Query(error) => error,
-            ReadError::Inexact { table, reason } => MoveError::Row { table, reason },
-        })
+        read_table(self, database, table).await.map_err(unreadable)
     }
 
     /// Waits until all transactions that are open on the server now have ended.

@@ -275,7 +275,9 @@ impl ControlPlane {
                 continue;
             };
             let sql =
-                keeping_defaults(&mut Definitions(&mut server), &counter.advance(&marks)).await?;
+                keeping_defaults(&mut Definitions(&mut server), &counter.advance(&marks)).await;
+            let sql =
+                sql.map_err(|it| it.into_error(|it| OperationError::failed("definition", it)))?;
             server.run(&sql).await?;
             if counter.cycles || counter.margin(counter.issued()) < MARGIN {
                 narrow.push(table.clone());

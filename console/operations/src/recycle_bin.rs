@@ -186,8 +186,9 @@ impl Operations {
                 let message =
                     format!("a recovery lifted the table's index {name} on shard {}", shard.name);
                 return Err(OperationError::precondition("undrop", message).hint(format!(
-                    "run on its primary, in the application's time zone: {alter} DROP INDEX {name}, ADD {}, FORCE",
-                    key.line
+                    "run on its primary, in the application's time zone: {alter} DROP INDEX {name}, ADD {}{}, FORCE",
+                    key.line,
+                    ShownTable::parse(&entry.definition).kept_defaults()
                 )));
             }
         }

@@ -4,6 +4,7 @@
 
 use crate::Operations;
 use shardline_admin::{error::OperationError, server::Server};
+use shardline_backup::logical::session::Session;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Table},
     global_index::GlobalIndex,
@@ -64,7 +65,7 @@ impl Operations {
 
     /// Drops and adds the key in one statement, so that the proxy chooses its form again.
     async fn recreate_key(&self, table: &Table, index: &GlobalIndex) -> Result<(), OperationError> {
-        let mut proxy = self.connect_to_proxy().await?;
+        let (mut proxy, kept) = (self.connect_to_proxy().await?, self.kept_defaults(table).await?);
         let (table, name) =
             (quote_qualified(&table.database, &table.name), quote_identifier(&index.name));
         let shown = proxy.texts(&format!("SHOW CREATE TABLE {table}")).await?.concat().pop();
@@ -72,7 +73,17 @@ impl Operations {
         let key = keys.find(|key| key.is_unique && key.name == index.name && !index.is_primary());
         let Some(key) = key.map(|key| key.line) else { return Ok(()) };
         proxy.run("SET lock_wait_timeout = 5").await?;
-        proxy.run(&format!("ALTER TABLE {table} DROP INDEX {name}, ADD {key}")).await
+        proxy.run(&format!("ALTER TABLE {table} DROP INDEX {name}, ADD {key}{kept}")).await
+    }
+
+    /// Only a server can read a table's exact defaults.
+    async fn kept_defaults(&self, table: &Table) -> Result<String, OperationError> {
+        let catalog = self.control.catalog();
+        let shard = catalog.shards.values().find(|it| !catalog.is_joining(it.id));
+        let shard =
+            shard.ok_or_else(|| OperationError::not_found("shard of table", &table.name))?;
+        let mut server = Session::on_server(&shard.primary, &self.control.account).await?;
+        Ok(server.read_table(&table.database, &table.name).await?.kept_defaults())
     }
 
     /// Opens a session on this process's proxy.

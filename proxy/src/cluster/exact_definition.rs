@@ -35,14 +35,10 @@ pub(crate) async fn correct(
     if !parsed.elements.iter().any(|element| is_suspect(&parsed, element)) {
         return Ok(shown);
     }
-    let inexact = |reason: &str| {
-        let reason = format!("cannot copy the definition of table '{}': {reason}", table.table);
-        Failure::from(SqlError::not_supported(reason, "retry, or change that column"))
-    };
     let exact = match read_table(server, &table.database, &table.table).await {
         Ok(exact) => exact.create,
         Err(ReadError::Query(failure)) => return Err(failure),
-        Err(ReadError::Inexact { reason, .. }) => return Err(inexact(&reason)),
+        Err(ReadError::Inexact { reason, .. }) => return Err(inexact(table, &reason).into()),
     };
     let exact = ShownTable::parse(&exact);
     let line = |it: &Element| {
@@ -53,7 +49,12 @@ pub(crate) async fn correct(
         }
     };
     let lines: Option<Vec<_>> = parsed.elements.iter().map(line).collect();
-    Ok(parsed.with_lines(&lines.ok_or_else(|| inexact("a column changed meanwhile"))?))
+    Ok(parsed.with_lines(&lines.ok_or_else(|| inexact(table, "a column changed meanwhile"))?))
+}
+
+fn inexact(table: &TableName, reason: &str) -> SqlError {
+    let reason = format!("cannot copy the definition of table '{}': {reason}", table.table);
+    SqlError::not_supported(reason, "retry, or change that column")
 }
 
 /// Like [`correct`], over a control connection to a shard.
@@ -75,10 +76,9 @@ pub(crate) async fn kept_defaults(
     let head = format!("ALTER TABLE {}", super::schema::full_name(table));
     match Box::pin(keeping_defaults(&mut ShardReader::new(shared, shard), &head)).await {
         Ok(mut sql) => Ok(sql.split_off(head.len())),
-        Err(Failure::Sql(error)) => Err(error),
-        Err(Failure::Forwarded | Failure::Client(_)) => {
-            Err(SqlError::internal("a table definition could not be read"))
-        }
+        Err(ReadError::Query(Failure::Sql(error))) => Err(error),
+        Err(ReadError::Query(_)) => Err(SqlError::internal("a table definition could not be read")),
+        Err(ReadError::Inexact { reason, .. }) => Err(inexact(table, &reason)),
     }
 }
 

@@ -213,7 +213,6 @@ impl<Q: Query> Reader<'_, Q> {
             "char" | "varchar" | "binary" | "varbinary" | "enum" | "set" if is_suspect(&range) => {
                 let constant = format!("CONVERT({default} USING binary)");
                 let value = evaluate(self.server, &self.table, &constant).await?;
-                let value = value.ok_or_else(|| self.inexact(format!("{default} has no value")))?;
                 string_literal(&value, charset)
             }
             // The defaults of TEXT and BLOB columns are stored as the expression that is shown.

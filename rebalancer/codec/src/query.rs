@@ -36,6 +36,16 @@ pub enum ReadError<E> {
     },
 }
 
+impl<E: std::fmt::Display> ReadError<E> {
+    /// Returns a statement's own error, or what `inexact` makes of the message.
+    pub fn into_error(self, inexact: impl FnOnce(String) -> E) -> E {
+        match self {
+            Self::Query(error) => error,
+            Self::Inexact { .. } => inexact(self.to_string()),
+        }
+    }
+}
+
 /// The bytes of a column; empty for NULL.
 pub(crate) fn bytes(row: &Row, index: usize) -> &[u8] {
     row.get(index).and_then(Option::as_deref).unwrap_or_default()

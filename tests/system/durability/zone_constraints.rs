@@ -13,7 +13,9 @@ mod slow {
     /// The row in the table without a key shows if a transaction is applied twice.
     fn fill(table: &str, constraint: &str) -> [String; 6] {
         [
-            format!("CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, {constraint})"),
+            format!(
+                "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, f FLOAT DEFAULT 1.2345678, {constraint})"
+            ),
             "INSERT INTO d.log VALUES (1)".to_owned(),
             "BEGIN".to_owned(),
             "INSERT INTO d.log VALUES (2)".to_owned(),
@@ -117,6 +119,11 @@ mod slow {
                 let rows = sql::rows(&mut restored, &query).await?;
                 ensure!(rows == sql::rows(&mut client, &query).await?, "{query}: {rows:?}");
             }
+        }
+        let mut server = recovered.connect_shard("s1").await?;
+        for table in ["dumped", "mixed", "logged", "checked", "updated"] {
+            let default = format!("SELECT DEFAULT(f) * 1e0 FROM d.{table} LIMIT 1");
+            ensure!(sql::value(&mut server, &default).await? == "1.2345677614212036", "{table}");
         }
         let again = "INSERT INTO d.dumped (id, ts) VALUES (3, '2020-01-11 22:00')";
         ensure!(sql::error_of(&mut restored, again).await? == 1062);

@@ -12,7 +12,7 @@ use shardline_codec::{definition::TableSchema, virtual_index::zone_dependent_ind
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     change::Change,
-    sql::{quote_identifier, quote_qualified},
+    sql::quote_identifier,
 };
 use shardline_mysql::account::Account;
 use shardline_policy::{RULES, RuleAction, StatementRule};
@@ -58,17 +58,22 @@ pub(super) struct Lifted {
 }
 
 impl Lifted {
-    fn pending(&self, database: &str, table: &str, name: &str) -> PendingDdl {
-        let (alter, name) =
-            (format!("ALTER TABLE {}", quote_qualified(database, table)), quote_identifier(name));
+    fn pending(&self, table: &TableSchema, name: &str) -> PendingDdl {
+        let (alter, name) = (format!("ALTER TABLE {}", table.qualified()), quote_identifier(name));
+        let kept = table.kept_defaults();
         let sql = match &self.index {
             Some((kind, parts)) => {
-                format!("{alter} DROP INDEX {name}; {alter} ADD {kind}{name}{parts}")
+                format!("{alter} DROP INDEX {name}{kept}; {alter} ADD {kind}{name}{parts}{kept}")
             }
-            None => format!("{alter} ALTER CHECK {name} ENFORCED"),
+            None => format!("{alter} ALTER CHECK {name} ENFORCED{kept}"),
         };
         let is_unenforced = self.index.as_ref().is_none_or(|it| it.0.contains("UNIQUE"));
-        PendingDdl { database: database.to_owned(), table: table.to_owned(), sql, is_unenforced }
+        PendingDdl {
+            database: table.database.clone(),
+            table: table.name.clone(),
+            sql,
+            is_unenforced,
+        }
     }
 }
 
@@ -131,9 +136,10 @@ fn indexes(table: &TableSchema) -> Vec<(String, Lifted)> {
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&index);
             let comment = format!("'{STAND_IN_COMMENT}: {hash:x}'");
             let lift = format!(
-                "ALTER TABLE {0} DROP INDEX {name}; ALTER TABLE {0} ADD KEY {name} ({1}) COMMENT {comment}",
+                "ALTER TABLE {0} DROP INDEX {name}{2}; ALTER TABLE {0} ADD KEY {name} ({1}) COMMENT {comment}{2}",
                 table.qualified(),
-                quote_identifier(&column?.name)
+                quote_identifier(&column?.name),
+                table.kept_defaults()
             );
             let find = format!(
                 "SELECT table_schema, table_name, index_name FROM information_schema.statistics \
@@ -155,9 +161,10 @@ async fn causes(
             return Ok(Vec::new());
         }
         let lift = format!(
-            "ALTER TABLE {} ALTER CHECK {} NOT ENFORCED",
+            "ALTER TABLE {} ALTER CHECK {} NOT ENFORCED{}",
             table.qualified(),
-            quote_identifier(name)
+            quote_identifier(name),
+            table.kept_defaults()
         );
         let [database, name] =
             [&table.database, name].map(|it| literal::text("utf8mb3", it.as_bytes()));
@@ -235,9 +242,10 @@ pub(super) fn locate(
         let mut server = Session::on_server(address, account).await?;
         let mut pending = Vec::new();
         for one in lifted {
-            pending.extend(
-                server.texts(&one.find).await?.iter().map(|it| one.pending(&it[0], &it[1], &it[2])),
-            );
+            for found in server.texts(&one.find).await? {
+                let table = server.read_table(&found[0], &found[1]).await?;
+                pending.push(one.pending(&table, &found[2]));
+            }
         }
         Ok(pending)
     })
@@ -261,7 +269,7 @@ pub(super) fn review_indexes(
                 if is_wrong {
                     server.run(&index.lift).await?;
                 }
-                let mut pending = index.pending(&table.database, &table.name, &name);
+                let mut pending = index.pending(&table, &name);
                 pending.is_unenforced &= is_wrong;
                 affected.push(pending);
             }

@@ -152,10 +152,7 @@ impl Session {
         database: &str,
         name: &str,
     ) -> Result<TableSchema, OperationError> {
-        let schema = read_table(self, database, name).await.map_err(|error| match error {
-            ReadError::Query(error) => error,
-            ReadError::Inexact { .. } => OperationError::failed("definition", error.to_string()),
-        })?;
+        let schema = read_table(self, database, name).await.map_err(unreadable)?;
         Ok(TableSchema { create: without_inherited_collations(&schema.create), ..schema })
     }
 
@@ -199,13 +196,13 @@ impl Session {
     /// See [`keeping_defaults`]. Only a server can read them.
     pub(super) async fn keeping_defaults(&mut self, sql: &str) -> Result<String, OperationError> {
         let Some(cluster) = &self.cluster else {
-            return Box::pin(keeping_defaults(self, sql)).await;
+            return Box::pin(keeping_defaults(self, sql)).await.map_err(unreadable);
         };
         let catalog = Catalog::clone(&cluster.meta.catalog());
         let mut server = Box::pin(cluster.server(&catalog, None)).await?;
         let sql = Box::pin(keeping_defaults(&mut server, sql)).await;
         server.close().await;
-        sql
+        sql.map_err(unreadable)
     }
 
     /// Returns the SHOW CREATE TABLE output for a quoted name.
@@ -315,4 +312,8 @@ pub(super) fn bytes(row: &Row, place: usize) -> Option<&[u8]> {
         | Value::Date(..)
         | Value::Time(..) => None,
     }
+}
+
+fn unreadable(error: ReadError<OperationError>) -> OperationError {
+    error.into_error(|message| OperationError::failed("definition", message))
 }

@@ -7,7 +7,7 @@ use crate::{
     error::SqlError,
 };
 use shardline_backend::TextResult;
-use shardline_codec::{Query, Row, definition::keeping_defaults};
+use shardline_codec::{Query, ReadError, Row, definition::keeping_defaults};
 use shardline_model::{
     catalog::Table,
     id::ShardId,
@@ -108,11 +108,18 @@ pub(super) async fn run(
         let ran = async {
             let sql = format!("{lenient}{}", keeping_defaults(&mut server, &step.sql).await?);
             // MySQL copies a table to add a CHECK constraint.
-            shared.distributed.control.long_query(shard, &mut server.0, &sql).await
+            Ok::<_, ReadError<ControlError>>(
+                shared.distributed.control.long_query(shard, &mut server.0, &sql).await?,
+            )
         };
         match ran.await {
-            Err(error) if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
-            done => drop(done.map_err(failure)?),
+            Ok(_) => {}
+            Err(ReadError::Query(error))
+                if error.number().is_some_and(|it| step.tolerated.contains(&it)) => {}
+            Err(ReadError::Query(error)) => return Err(failure(error)),
+            Err(inexact) => {
+                return Err(ShardFailure::ServerError(SqlError::internal(inexact.to_string())));
+            }
         }
     }
     if !change.is_of_program() {

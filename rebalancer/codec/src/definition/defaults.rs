@@ -1,6 +1,6 @@
 //! Reads the stored defaults of columns, and keeps them through an `ALTER TABLE`.
 
-use crate::{ColumnCodec, Query, query::text};
+use crate::{ColumnCodec, Query, ReadError, query::text};
 use shardline_lexer::SqlMode;
 use shardline_model::sql::quote_identifier;
 use shardline_syntax::ddl::{AlterTable, ShownTable, set_default};
@@ -9,8 +9,11 @@ use shardline_syntax::ddl::{AlterTable, ShownTable, set_default};
 /// the clauses that prevent it, and any other statement as it is. It must not redefine such a column.
 ///
 /// # Errors
-/// A query fails, as when the table does not exist.
-pub async fn keeping_defaults<Q: Query>(server: &mut Q, sql: &str) -> Result<String, Q::Error> {
+/// A query fails, as when the table does not exist, or does not give a default's value.
+pub async fn keeping_defaults<Q: Query>(
+    server: &mut Q,
+    sql: &str,
+) -> Result<String, ReadError<Q::Error>> {
     let mut kept = sql.to_owned();
     let alter = sql
         .starts_with("ALTER TABLE ")
@@ -34,10 +37,10 @@ pub(super) async fn unrounded_default<Q: Query>(
     table: &str,
     column: &str,
     printed: &str,
-) -> Result<Option<String>, Q::Error> {
+) -> Result<Option<String>, ReadError<Q::Error>> {
     let codec = ColumnCodec::Float;
     let default = codec.select(&format!("DEFAULT({})", quote_identifier(column)));
-    let Some(value) = evaluate(server, table, &default).await? else { return Ok(None) };
+    let value = evaluate(server, table, &default).await?;
     let exact = String::from_utf8_lossy(&codec.literal(Some(&value))).into_owned();
     let bits = |text: &str| text.parse::<f64>().map(|it| (it as f32).to_bits());
     Ok((bits(printed.trim_matches('\'')) != bits(&exact)).then_some(exact))
@@ -48,10 +51,12 @@ pub(super) async fn evaluate<Q: Query>(
     server: &mut Q,
     table: &str,
     constant: &str,
-) -> Result<Option<Vec<u8>>, Q::Error> {
+) -> Result<Vec<u8>, ReadError<Q::Error>> {
     server.query(b"SET @shardline_default = NULL").await?;
     let condition = format!("LENGTH(@shardline_default := {constant}) >= 0");
     server.query(format!("SELECT 1 FROM {table} WHERE {condition} LIMIT 1").as_bytes()).await?;
     let rows = server.query(b"SELECT @shardline_default").await?;
-    Ok(rows.first().and_then(|row| Some(row.first()?.as_ref()?.to_vec())))
+    rows.first().and_then(|row| Some(row.first()?.as_ref()?.to_vec())).ok_or_else(|| {
+        ReadError::Inexact { table: table.to_owned(), reason: format!("{constant} has no value") }
+    })
 }

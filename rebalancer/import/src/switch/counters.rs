@@ -95,7 +95,8 @@ async fn advance(server: &mut Server, name: &Name, next: u64) -> Result<()> {
         return Ok(());
     }
     let alter = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", name.quoted());
-    let alter = keeping_defaults(server, &alter).await?;
+    let alter =
+        keeping_defaults(server, &alter).await.map_err(|it| it.into_error(ImportError::Blocked))?;
     server.run(alter).await
 }
 

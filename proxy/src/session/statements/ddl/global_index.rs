@@ -154,13 +154,10 @@ impl Session {
         logged: Option<Logged>,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let mut sql = format!("ALTER TABLE {} {clauses}", full_name(table));
-        if !clauses.starts_with("MODIFY") {
-            let shard = prepare::first_shard(&self.exec.catalog())?;
-            sql +=
-                &crate::cluster::exact_definition::kept_defaults(&self.exec.shared, shard, table)
-                    .await?;
-        }
+        let shard = prepare::first_shard(&self.exec.catalog())?;
+        let kept = crate::cluster::exact_definition::kept_defaults(&self.exec.shared, shard, table)
+            .await?;
+        let sql = format!("ALTER TABLE {} {clauses}{kept}", full_name(table));
         let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
         self.change_schema_as(&Ddl { kind, sql: sql.into_bytes() }, logged, deadline).await
     }
