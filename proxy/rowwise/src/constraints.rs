@@ -56,6 +56,7 @@ fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
         | Value::Number(_)
         | Value::Json(_)
         | Value::Instant(_)
+        | Value::EnumError
         | Value::Ambiguous { .. } => return None,
     };
     let is_string = ["char", "varchar", "binary", "varbinary"].contains(&column.type_name());

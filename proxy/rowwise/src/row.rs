@@ -7,7 +7,7 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Table},
     details::{ForeignKey, RowEvent, Trigger},
-    sql::{quote_identifier, quote_qualified},
+    sql::{FLOAT_NEGATIVE_ZERO, quote_identifier, quote_qualified},
 };
 use shardline_router::{lexer::SqlMode, plan::ExactMatch};
 use std::{collections::BTreeSet, sync::Arc};
@@ -194,7 +194,6 @@ impl TableInfo {
             ) {
                 // Routes and triggers need the names of members, and their numbers follow from those.
                 Some(ColumnCodec::Ordinal | ColumnCodec::Json) | None => name,
-                Some(ColumnCodec::Float) => ColumnCodec::Double.select(&name),
                 Some(codec) => codec.select(&name),
             }
         };
@@ -218,6 +217,12 @@ impl TableInfo {
                 (Value::Binary(bytes), Some(collation)) if collation != "binary" => {
                     Value::of_bytes(collation, &bytes).for_mode(self.mode)
                 }
+                (Value::Number(text), _)
+                    if text == FLOAT_NEGATIVE_ZERO
+                        && self.table.columns[*at].type_name() == "float" =>
+                {
+                    Value::negative_zero()
+                }
                 (Value::Text(text), _) if self.rejected_dates.contains(at) => {
                     match ExactMatch::of_date(text.as_bytes()) {
                         Some(exact) => ambiguous(Value::Text(text), exact),
@@ -239,7 +244,9 @@ impl TableInfo {
                 }
                 _ => None,
             };
-            if let Some(exact) = exact.filter(|_| !matches!(row[*at], Some(Value::Instant(_)))) {
+            if let Some(exact) =
+                exact.filter(|_| !matches!(row[*at], Some(Value::Instant(_) | Value::EnumError)))
+            {
                 row[*at] = row[*at].take().map(|printed| ambiguous(printed, exact));
             }
         }
@@ -397,8 +404,10 @@ impl<H: Host> Run<'_, H> {
         self.convert(info, row, &(0..table.columns.len()).collect::<Vec<_>>()).await?;
         for (name, expression) in table.details.iter().flat_map(|it| &it.constraints.generated) {
             let Some(at) = table.column_index(name) else { continue };
-            let values: Vec<String> =
-                row.iter().map(|value| value.as_ref().unwrap_or(&Value::Null).sql()).collect();
+            let values: Vec<String> = row
+                .iter()
+                .map(|value| value.as_ref().map_or(&Value::Null, Value::printed).sql())
+                .collect();
             let values = values.iter().map(String::as_bytes).enumerate();
             let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
             // A BEFORE trigger may yet replace a divisor of zero.

@@ -18,6 +18,10 @@ pub enum Detail {
     JsonTypes,
     /// The Unix time of a `TIMESTAMP` whose local time may occur twice.
     UnixTime,
+    /// That an `ENUM` has its error value, and not the member `''`.
+    EnumError,
+    /// That a `FLOAT` is a negative zero, which MariaDB sends as zero in both protocols.
+    NegativeZero,
 }
 
 impl Detail {
@@ -25,6 +29,8 @@ impl Detail {
         match self {
             Self::JsonTypes => json_types(value),
             Self::UnixTime => ExactMatch::select_instant(value),
+            Self::EnumError => format!("NULLIF({value} + 0 = 0, 0)"),
+            Self::NegativeZero => format!("NULLIF({value} = 0 AND ATAN2({value}, -1) < 0, 0)"),
         }
     }
 }

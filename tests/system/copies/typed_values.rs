@@ -12,11 +12,12 @@ use shardline_tests::{
 
 /// Types whose values differ as numbers, strings and JSON.
 const TYPES: &str = r#"
-    float | FLOAT | 1234567.5 | 0.1
+    float | FLOAT | 1234567.5 | 0.1 | -1e-60 | 0
     scaled | DOUBLE(10,2) | 0.1 | 3
     legacy | VARCHAR(4) CHARACTER SET cp932 | x'ed40' | x'8790'
     latin | VARCHAR(4) CHARACTER SET latin1 | x'e981'
     enum | ENUM('low','high','1') | 'HIGH' | 3 | 'invalid'
+    empty member | ENUM('low','') | '' | 'invalid'
     set | SET('a','b','c') | 'c,a' | 2
     bit | BIT(16) | b'1' | 12594
     zerofill | INT(5) ZEROFILL | 7 | 0x10
@@ -83,7 +84,11 @@ async fn copies(
     sql::run(side, &script).await?;
 
     let is_numeric = ["FLOAT", "DOUBLE", "ENUM", "SET"].iter().any(|it| kind.starts_with(it));
-    let stored = if is_numeric { "v * 1e0" } else { "MD5(CAST(v AS BINARY))" };
+    let stored = if is_numeric {
+        "CONCAT(v * 1e0, ' ', ATAN2(v, -1) < 0)"
+    } else {
+        "MD5(CAST(v AS BINARY))"
+    };
     let read = format!(
         "SELECT id, {stored}, HEX(printed), number, sum, HEX(joined), HEX(short) FROM target ORDER BY id"
     );
@@ -106,8 +111,6 @@ async fn compare(is_hostile: bool) -> Result<()> {
     if is_hostile {
         let mut random = Random::new(random::number("SHARDLINE_SEED", 1));
         all = columns::types(&mut random, !is_mysql());
-        // A result does not tell an ENUM's error value from its member ''. `TYPES` has the former.
-        all.iter_mut().for_each(|column| column.values.retain(|value| value != "'invalid'"));
         all.extend(columns::texts(&mut plain, &mut random).await?);
     }
 

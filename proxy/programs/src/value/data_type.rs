@@ -1,5 +1,6 @@
 //! The declared type of a column or variable, as far as it decides how a value is written.
 
+use super::Value;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, literal::unquote};
 
 /// A type such as `float(7,2)` or `ENUM('a') CHARACTER SET latin1`.
@@ -14,6 +15,10 @@ pub struct DataType<'t> {
 pub enum Storage {
     /// Its number.
     Number,
+    /// Its number, with the sign of zero: a plain `FLOAT`.
+    Float,
+    /// Its literal, unless it is an error value: an `ENUM` with the member `''`.
+    EmptyMember,
     /// Its characters, as a `TEXT` or a string function does.
     Text,
     /// Its bytes, as a `BLOB` does.
@@ -48,7 +53,11 @@ impl<'t> DataType<'t> {
 
     /// What a column or variable of this type takes of a value.
     pub fn storage(self) -> Storage {
-        if self.is_integer() || self.is_decimal() || self.is_real() || self.is("bit") {
+        if self.is("float") && self.rest.trim().is_empty() {
+            Storage::Float
+        } else if self.is("enum") && self.rest.contains("''") && self.member_number("").is_some() {
+            Storage::EmptyMember
+        } else if self.is_integer() || self.is_decimal() || self.is_real() || self.is("bit") {
             Storage::Number
         } else if self.is_any(&TEXTS) {
             Storage::Text
@@ -81,6 +90,22 @@ impl<'t> DataType<'t> {
             shardline_codec::ColumnCodec::Double.select(expression)
         } else {
             expression.to_owned()
+        }
+    }
+
+    /// If another value of this type prints as `printed` does, returns it, and the condition that an
+    /// expression is that one.
+    pub fn lookalike(self, printed: &Value, expression: &str) -> Option<(Value, String)> {
+        match (self.storage(), printed) {
+            (Storage::EmptyMember, Value::Text(text)) if text.is_empty() => {
+                Some((Value::EnumError, format!("{expression} + 0 = 0")))
+            }
+            (Storage::Float, Value::Number(text))
+                if text.parse() == Ok(0_f64) && expression.contains('-') =>
+            {
+                Some((Value::negative_zero(), format!("ATAN2({expression}, -1) < 0")))
+            }
+            _ => None,
         }
     }
 

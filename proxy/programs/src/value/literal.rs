@@ -1,6 +1,6 @@
 //! Column values, and their SQL literals.
 
-use super::{DataType, Instant, charset};
+use super::{DataType, Instant, Storage, charset};
 use data_encoding::HEXLOWER;
 use shardline_codec::{push_hex, push_json};
 use shardline_model::{
@@ -34,6 +34,8 @@ pub enum Value {
     },
     /// A `TIMESTAMP` whose text may denote another moment.
     Instant(Instant),
+    /// The error value of an `ENUM` that has the member `''`, which prints the same.
+    EnumError,
     /// A stored key whose literal may denote another value.
     Ambiguous {
         /// What a server prints for it.
@@ -51,6 +53,11 @@ impl Value {
             .map_or_else(|| Self::Encoded { charset, bytes: bytes.to_vec() }, Self::Text)
     }
 
+    /// The negative zero of a floating-point type.
+    pub fn negative_zero() -> Self {
+        Self::Number("-0e0".to_owned())
+    }
+
     /// Reads `b'101'` or `0x05`, which is a number if it is assigned to a numeric type.
     pub fn of_bit_literal(sql: &[u8], destination: DataType<'_>) -> Option<Self> {
         let (digits, radix) = match sql.trim_ascii() {
@@ -59,7 +66,8 @@ impl Value {
             _ => return None,
         };
         let number = u64::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?;
-        (destination.storage() == super::Storage::Number).then(|| Self::Number(number.to_string()))
+        matches!(destination.storage(), Storage::Number | Storage::Float)
+            .then(|| Self::Number(number.to_string()))
     }
 
     /// Reads an expression that is a plain literal.
@@ -102,18 +110,23 @@ impl Value {
     /// Returns it as a server prints it.
     #[must_use]
     pub fn printed(&self) -> &Self {
-        if let Self::Ambiguous { printed, .. } = self { printed } else { self }
+        static EMPTY: Value = Value::Text(String::new());
+        match self {
+            Self::Ambiguous { printed, .. } => printed,
+            Self::EnumError => &EMPTY,
+            _ => self,
+        }
     }
 
-    /// Like [`Self::printed`], by value.
+    /// Returns it without what finds it again.
     #[must_use]
-    pub fn into_printed(self) -> Self {
+    pub(super) fn into_stored(self) -> Self {
         if let Self::Ambiguous { printed, .. } = self { *printed } else { self }
     }
 
     /// Whether `column = literal` may miss it, or find another value.
     pub fn is_ambiguous(&self) -> bool {
-        matches!(self, Self::Ambiguous { .. } | Self::Instant(_))
+        matches!(self, Self::Ambiguous { .. } | Self::Instant(_) | Self::EnumError)
     }
 
     /// Returns the condition that the quoted `column` has this value. It may be a conjunction.
@@ -134,6 +147,7 @@ impl Value {
         match self {
             Self::Null => return "NULL".to_owned(),
             Self::Number(literal) => return literal.clone(),
+            Self::EnumError => return "0".to_owned(),
             Self::Ambiguous { printed, .. } => return printed.sql(),
             Self::Instant(instant) => return instant.sql(),
             Self::Text(text) if text.bytes().all(is_plain) => return format!("'{text}'"),
@@ -157,7 +171,8 @@ impl Value {
             | Self::Json(_)
             | Self::Binary(_)
             | Self::Encoded { .. }
-            | Self::Instant(_) => None,
+            | Self::Instant(_)
+            | Self::EnumError => None,
             Self::Ambiguous { printed, .. } => printed.integer(),
         }
     }
@@ -168,7 +183,7 @@ impl Value {
             Self::Null => return column.nullable.then_some(Self::Null),
             Self::Number(text) | Self::Text(text) => Some(text),
             Self::Binary(_) => None,
-            Self::Json(_) | Self::Ambiguous { .. } => return Some(self.clone()),
+            Self::Json(_) | Self::Ambiguous { .. } | Self::EnumError => return Some(self.clone()),
             Self::Instant(instant) => {
                 let declared = DataType::of(&column.column_type);
                 let stored = instant.with_digits(declared.argument(0).unwrap_or(0));

@@ -4,7 +4,10 @@
 use super::{DataType, Instant, Storage, Value, charset, json_type::JsonType};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
-use shardline_model::catalog::{Catalog, Column};
+use shardline_model::{
+    catalog::{Catalog, Column},
+    sql::FLOAT_NEGATIVE_ZERO,
+};
 use shardline_router::{
     lexer::SqlMode,
     plan::ExactMatch,
@@ -56,6 +59,8 @@ enum Kind {
     Temporal(&'static str),
     /// An `ENUM` or `SET` value, with its number.
     Member(u64),
+    /// What an `ENUM` stores for an invalid value.
+    ErrorValue,
     /// A string that is stored as other bytes than its UTF-8, or a UUID or an IP address.
     Stored(Vec<u8>),
     /// A string in this character set, with its default collation.
@@ -68,11 +73,21 @@ enum Kind {
 
 impl From<Value> for TypedValue {
     fn from(literal: Value) -> Self {
-        Self { literal, kind: Kind::Literal, collation: None, json_type: None, unix_time: None }
+        let kind = if literal == Value::EnumError { Kind::ErrorValue } else { Kind::Literal };
+        Self { literal, kind, collation: None, json_type: None, unix_time: None }
     }
 }
 
 impl TypedValue {
+    /// Stands for [`Value::EnumError`] in a result.
+    pub const ENUM_ERROR: &[u8] = b"\0error value";
+
+    /// Whether a result column is an `ENUM` whose error value prints as one of its members.
+    pub fn has_empty_member(column: &ColumnDefinition, catalog: &Catalog) -> bool {
+        origin(column, catalog)
+            .is_some_and(|it| DataType::of(&it.column_type).storage() == Storage::EmptyMember)
+    }
+
     /// Returns a signed integer, or NULL.
     pub fn of_integer(number: Option<i64>) -> Self {
         number.map_or(Value::Null, |it| Value::Number(it.to_string())).into()
@@ -125,6 +140,11 @@ impl TypedValue {
             (_, ColumnType::Time) => (Value::Text(text()), Kind::Temporal("TIME")),
             (_, ColumnType::Json) if bytes.contains(&0) => (Value::Json(text()), Kind::BinaryJson),
             (_, ColumnType::Json) => (Value::Text(text()), Kind::BinaryJson),
+            _ if bytes == Self::ENUM_ERROR
+                && catalog.is_some_and(|it| Self::has_empty_member(column, it)) =>
+            {
+                (Value::EnumError, Kind::ErrorValue)
+            }
             _ if column.charset == BINARY_CHARSET => (Value::Binary(bytes.to_vec()), Kind::Literal),
             _ => {
                 let charset = charset::of_id(column.charset);
@@ -148,7 +168,7 @@ impl TypedValue {
             Value::Ambiguous { exact: ExactMatch::Instant(time), .. } => Some(time.clone()),
             _ => None,
         };
-        let literal = literal.into_printed();
+        let literal = literal.into_stored();
         let VariableType::Declared { text, charset, .. } = variable else { return literal.into() };
         let declared = DataType::of(text);
         let length = declared.argument(0);
@@ -156,6 +176,7 @@ impl TypedValue {
         let scale = declared.argument(1);
         let kind = match () {
             () if literal == Value::Null => Kind::Literal,
+            () if literal == Value::EnumError => Kind::ErrorValue,
             () if declared.is_integer()
                 && (declared.has("unsigned") || declared.has("zerofill")) =>
             {
@@ -219,6 +240,21 @@ impl TypedValue {
     pub fn converted(&self, storage: Storage) -> Option<Value> {
         use Storage::{Binary, Char, Json, Number, Text, Varbinary};
         let storage = match (storage, &self.literal) {
+            (Storage::EmptyMember, _) if self.kind == Kind::ErrorValue => {
+                return Some(Value::EnumError);
+            }
+            (Number | Storage::Float, _) if self.kind == Kind::ErrorValue => {
+                return Some(Value::Number("0".to_owned()));
+            }
+            (_, Value::EnumError) => return Some(self.literal.printed().clone()),
+            (Storage::Float, Value::Number(text))
+                if matches!(self.kind, Kind::Real { is_float: true, .. })
+                    && text.parse::<f64>().is_ok_and(|it| it == 0.0 && it.is_sign_negative()) =>
+            {
+                return Some(Value::Number(FLOAT_NEGATIVE_ZERO.to_owned()));
+            }
+            (Storage::Float, _) => Number,
+            (Storage::EmptyMember, _) => Storage::Other,
             (Char | Varbinary, Value::Number(_)) => return Some(self.literal.clone()),
             (Char, _) => Text,
             (Varbinary, _) => Binary,
@@ -266,7 +302,7 @@ impl TypedValue {
         let declared = DataType::of(declared);
         let value = self.converted(declared.storage()).unwrap_or_else(|| self.literal.clone());
         let fits = match (&value, *plain) {
-            (Value::Null, _) => true,
+            (Value::Null | Value::EnumError, _) => true,
             (Value::Instant(instant), _) => {
                 return Some(Value::Instant(
                     instant.with_digits(declared.argument(0).unwrap_or(0)),
@@ -289,7 +325,7 @@ impl TypedValue {
                 self.kind == Kind::Temporal("TIMESTAMP") && !text.contains('.')
             }
             (Value::Text(text), _) => {
-                let is_error_value = self.kind == Kind::Member(0) && declared.is("enum");
+                let is_error_value = self.kind == Kind::ErrorValue && declared.is("enum");
                 is_error_value || declared.member_number(text).is_some()
             }
             _ => false,
@@ -312,6 +348,9 @@ impl TypedValue {
         match (&self.literal, &self.kind) {
             (Value::Text(text), Kind::BinaryJson) => Value::Json(text.clone()).sql(),
             (_, Kind::Temporal(_)) => self.literal.sql(),
+            (Value::EnumError, _) => {
+                Self { literal: self.literal.printed().clone(), ..self.clone() }.bare()
+            }
             (Value::Text(text), Kind::Converted(charset))
                 if collation.is_none() && !shardline_codec::is_ascii(charset, text.as_bytes()) =>
             {
@@ -354,6 +393,7 @@ impl TypedValue {
     pub fn operand(&self) -> String {
         match self.kind {
             Kind::Member(number) => number.to_string(),
+            Kind::ErrorValue => "0".to_owned(),
             Kind::Real { is_float: true, .. } => self.bare(),
             _ => self.typed(),
         }
@@ -438,8 +478,8 @@ fn string_kind(declared: DataType<'_>, literal: &Value) -> Option<Kind> {
             IpAddr::V6(address) => address.octets().to_vec(),
         }));
     }
-    let error_value = (declared.is("enum") && text.is_empty()).then_some(0);
-    declared.member_number(text).or(error_value).map(Kind::Member)
+    let error_value = (declared.is("enum") && text.is_empty()).then_some(Kind::ErrorValue);
+    declared.member_number(text).map(Kind::Member).or(error_value)
 }
 
 /// A server sends a `BIT` column as bytes, but an expression such as `MAX(column)` as digits.

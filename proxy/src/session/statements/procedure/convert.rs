@@ -343,7 +343,13 @@ impl Session {
         let column =
             column.ok_or_else(|| SqlError::internal("a type conversion returned no column"))?;
         let value = found.rows.into_iter().next().and_then(|row| row.into_iter().next()).flatten();
-        Ok(TypedValue::of_result(&column, value.as_deref(), None).into_literal())
+        let printed = TypedValue::of_result(&column, value.as_deref(), None).into_literal();
+        let Some((other, is_other)) = declared.lookalike(&printed, &call) else {
+            return Ok(printed);
+        };
+        let sql = format!("SELECT 1 FROM DUAL WHERE {is_other} LIMIT 1");
+        let found = Box::pin(self.query_any_shard(sql.as_bytes())).await;
+        Ok(if found.map_err(ProcedureStepError::Ended)?.rows.is_empty() { printed } else { other })
     }
 
     /// Creates conversion functions on all shards, outside any open transaction.

@@ -1,13 +1,13 @@
-//! Reads values with what their text does not show: the types inside MySQL's JSON, and the moment of
-//! a `TIMESTAMP` in a repeated hour. Only a result shows which values need that, so such a query runs
-//! a second time.
+//! Reads values with what their text does not show: the types inside MySQL's JSON, the moment of a
+//! `TIMESTAMP` in a repeated hour, an `ENUM`'s error value, and the sign of a zero. Only a result shows
+//! which values need that, so such a query runs a second time.
 
 use super::ProcedureStepError;
 use crate::{cluster::memos::SchemaVersion, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::sql::quote_qualified;
-use shardline_programs::value::{Instant, ResultFormat};
+use shardline_programs::value::{Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     plan::ExactMatch,
     procedure::{Detail, DetailedColumn, derived_with_details, with_details},
@@ -32,7 +32,16 @@ pub(crate) async fn read_typed(
         let mut values = plain.rows.iter().filter_map(|row| row[at].as_ref());
         let detail = match column.kind {
             ColumnType::Json => values.next().map(|_| Detail::JsonTypes),
+            ColumnType::String
+                if values.any(Bytes::is_empty)
+                    && TypedValue::has_empty_member(column, &session.exec.catalog()) =>
+            {
+                Some(Detail::EnumError)
+            }
             _ if !session.exec.mode.is_mariadb() => None,
+            ColumnType::Float if !column.org_name.is_empty() => {
+                values.any(|it| it.as_ref() == b"0e0").then_some(Detail::NegativeZero)
+            }
             ColumnType::Timestamp => {
                 let days = values.filter_map(|it| Instant::year_and_day(it)).collect();
                 Box::pin(may_repeat(session, days)).await?.then_some(Detail::UnixTime)
@@ -183,6 +192,8 @@ fn add_details(plain: &mut TextResult, detailed: &TextResult, columns: &[Detaile
             *value = match detail {
                 Detail::JsonTypes => [&value[..], found].join(&0).into(),
                 Detail::UnixTime => Instant::encode(value, found).into(),
+                Detail::EnumError => Bytes::from_static(TypedValue::ENUM_ERROR),
+                Detail::NegativeZero => Value::negative_zero().sql().into(),
             };
         }
     }

@@ -74,7 +74,7 @@ impl Session {
         // The statement's SQL mode converts the values, not the trigger's.
         for (at, Argument { value, is_stored, ignores_errors }) in arguments.into_iter().enumerate()
         {
-            if is_stored || matches!(value, Value::Ambiguous { .. }) {
+            if is_stored || matches!(value, Value::Ambiguous { .. } | Value::EnumError) {
                 frame.set(at, value, self.exec.mode.is_mariadb());
             } else {
                 self.store(&mut frame, at, value.into(), ignores_errors).await?;
