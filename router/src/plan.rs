@@ -346,7 +346,7 @@ pub enum DdlKind {
     /// DROP TABLE of one or more tables.
     DropTables { tables: Vec<TableName>, if_exists: bool },
     /// CREATE VIEW and ALTER VIEW; `body` follows the name: column list, AS and the SELECT.
-    CreateView { view: TableName, there: IfExists, materialized: bool, body: String },
+    CreateView { view: TableName, there: IfExists, algorithm: Option<&'static str>, body: String },
     /// DROP VIEW of one or more views.
     DropViews { views: Vec<TableName>, if_exists: bool },
     /// TRUNCATE TABLE.

@@ -12,7 +12,7 @@ use crate::{
 };
 use shardline_model::{catalog::Catalog, sql::quote_qualified};
 
-/// Options that precede the keyword VIEW; the shards use their own values.
+/// Options that precede the keyword VIEW; the shards keep only the algorithm.
 const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
 
 /// Parses the statement; None unless it creates, alters or drops a view.
@@ -40,7 +40,12 @@ pub(super) fn recognise(
             at.index += 1;
         }
     }
-    let materialized = (0..at.index).any(|index| at.tokens.is_keyword(index, "TEMPTABLE"));
+    let is_named = |name: &&str| {
+        (2..at.index).any(|index| {
+            at.tokens.is_keyword(index - 2, "ALGORITHM") && at.tokens.is_keyword(index, name)
+        })
+    };
+    let algorithm = ["MERGE", "TEMPTABLE"].into_iter().find(is_named);
     if !at.accept("VIEW") {
         return Ok(None);
     }
@@ -60,7 +65,7 @@ pub(super) fn recognise(
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
         Refusal::not_supported("the view definition is not UTF-8", "SET NAMES utf8mb4 first")
     })?;
-    Ok(Some(DdlKind::CreateView { view, there, materialized, body }))
+    Ok(Some(DdlKind::CreateView { view, there, algorithm, body }))
 }
 
 /// Qualifies stored function calls, since the SELECT is also inlined in other databases.

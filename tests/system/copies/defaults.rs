@@ -4,10 +4,11 @@
 mod slow {
     use crate::{
         copies::backup::{back_up, restore},
+        online_alter::{reach, start},
         operations::ends_with,
     };
     use anyhow::{Context, Result, ensure};
-    use shardline_tests::{UpCluster, server::is_mysql, sql};
+    use shardline_tests::{UpCluster, server::is_mysql, sql, timing::HANG, wait};
 
     const COLUMNS: &str = "f FLOAT DEFAULT 1.2345678, day DATE DEFAULT '2020-02-31'";
     const TABLES: [&str; 7] =
@@ -60,6 +61,7 @@ mod slow {
             &format!(
                 "CREATE TABLE searched (FTS_DOC_ID BIGINT UNSIGNED NOT NULL PRIMARY KEY, id INT, t TEXT, {COLUMNS}, FULLTEXT (t))"
             ),
+            "CREATE ALGORITHM = MERGE VIEW merged AS SELECT id FROM parent",
         ];
         sql::run(&mut client, &setup).await?;
         for table in &TABLES[..6] {
@@ -83,6 +85,8 @@ mod slow {
         let id = back_up(&cluster, &[]).await?;
         restore(&cluster, &[&id, "--overwrite"], &[]).await?;
         assert_kept(&cluster, &TABLES).await.context("restored")?;
+        let view = sql::rows(&mut client, "SHOW CREATE VIEW merged").await?.concat().concat();
+        ensure!(view.contains("ALGORITHM=MERGE"), "{view}");
         ensure!(sql::error_of(&mut client, "INSERT INTO child (id) VALUES (9)").await? == 1452);
 
         // The cutover detaches the child's key, and carries the counter over.
@@ -106,5 +110,34 @@ mod slow {
             sql::run(&mut client, &script).await?;
         }
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_unique_key_that_becomes_local_keeps_them() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "SET sql_mode = 'ALLOW_INVALID_DATES'",
+            "CREATE DATABASE d",
+            &format!(
+                "CREATE TABLE d.t (id INT PRIMARY KEY, n INT NOT NULL DEFAULT 0 UNIQUE, {COLUMNS}) SHARD BY HASH (id)"
+            ),
+            "INSERT INTO d.t (id, n) VALUES (1, 1), (2, 2), (3, 3)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let job = start(&mut client, "ALTER TABLE d.t SHARD BY HASH (n) ASYNC").await?;
+        reach(&mut client, &job, "watching").await?;
+        ends_with(&cluster, 0, &["rebalance", "finish", &job, "--yes"]).await?;
+        for shard in ["s1", "s2"] {
+            wait::until("the shard enforces the key", HANG, async || {
+                let mut server = cluster.connect_shard(shard).await?;
+                let shown =
+                    sql::rows(&mut server, "SHOW CREATE TABLE d.t").await?.concat().concat();
+                ensure!(shown.contains("UNIQUE KEY `n`"), "{shown}");
+                Ok(())
+            })
+            .await?;
+        }
+        assert_kept(&cluster, &["t"]).await
     }
 }

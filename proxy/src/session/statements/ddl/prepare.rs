@@ -169,13 +169,13 @@ pub(super) async fn prepared(
             global_index::dropped(catalog, table, name)?
         }
         DdlKind::RenameTables { pairs } => renamed_tables(catalog, pairs, sql)?,
-        DdlKind::CreateView { view, there, materialized, body } => {
+        DdlKind::CreateView { view, there, algorithm, body } => {
             return super::view::prepare_create_view(
                 session,
                 catalog,
                 view,
                 *there,
-                *materialized,
+                *algorithm,
                 (body, sql),
             )
             .await;

@@ -31,7 +31,7 @@ pub(super) async fn prepare_create_view(
     catalog: &Catalog,
     view: &TableName,
     there: IfExists,
-    materialized: bool,
+    algorithm: Option<&str>,
     (body, sql): (&str, &[u8]),
 ) -> Result<PreparedDdl, Failure> {
     check_database(&view.database)?;
@@ -81,14 +81,14 @@ pub(super) async fn prepare_create_view(
         applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     }
     let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
-        Some(select) => create_sql(view, false, select),
+        Some(select) => create_sql(view, None, select),
         None => drop_sql(view),
     };
     let wanted = SchemaChangeSpec {
         back: Some(back),
         told: ApplyDetection::Again(Vec::new()),
         changes,
-        ..of_view(view, create_sql(view, materialized, &select))
+        ..of_view(view, create_sql(view, algorithm, &select))
     };
     Ok(PreparedDdl::Change(Box::new(wanted)))
 }
@@ -112,7 +112,7 @@ pub(super) async fn drop_views(
                 break;
             };
             let wanted = SchemaChangeSpec {
-                back: Some(create_sql(view, false, select)),
+                back: Some(create_sql(view, None, select)),
                 told: ApplyDetection::Again(Vec::new()),
                 changes: vec![dropped(view)],
                 logged: shardline_ddl::logged::of_table(view, &drop_sql(view)),
@@ -138,8 +138,8 @@ pub(super) async fn drop_views(
 
 /// Builds the CREATE OR REPLACE VIEW for a shard. It uses SQL SECURITY INVOKER: the proxy checks
 /// access itself, and its backend accounts are temporary, so none can be the definer.
-fn create_sql(view: &TableName, materialized: bool, select: &str) -> String {
-    let algorithm = if materialized { "ALGORITHM = TEMPTABLE " } else { "" };
+fn create_sql(view: &TableName, algorithm: Option<&str>, select: &str) -> String {
+    let algorithm = algorithm.map(|it| format!("ALGORITHM = {it} ")).unwrap_or_default();
     format!(
         "CREATE OR REPLACE {algorithm}SQL SECURITY INVOKER VIEW {} AS {select}",
         full_name(view)
