@@ -227,4 +227,30 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_overwrite_replaces_programs_with_any_character() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let event = "CREATE EVENT d.e ON SCHEDULE EVERY 1 DAY DO SET @mark = '👍é'";
+        sql::run(&mut client, &["SET NAMES utf8mb4", "CREATE DATABASE d", event]).await?;
+        let body =
+            sql::value(&mut client, "SELECT event_definition FROM information_schema.events")
+                .await?;
+        ensure!(body == "SET @mark = '?é'", "{body}");
+        let own = "SELECT RIGHT(info, 4) FROM information_schema.processlist WHERE info IS NOT NULL AND 'a' <> '👍é'";
+        ensure!(sql::value(&mut client, own).await? == "'?é'");
+
+        // Neither database has a table.
+        sql::run(&mut client, &["CREATE DATABASE lib", "CREATE PROCEDURE lib.p() SELECT 1"])
+            .await?;
+        let id = back_up(&cluster, &[]).await?;
+        sql::run(&mut client, &["DROP PROCEDURE lib.p", "CREATE PROCEDURE lib.p() SELECT 2"])
+            .await?;
+        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
+        ensure!(sql::value(&mut client, "CALL lib.p()").await? == "1");
+        let shown = sql::rows(&mut client, "SHOW CREATE EVENT d.e").await?.concat().concat();
+        ensure!(shown.contains("'👍é'"), "{shown}");
+        Ok(())
+    }
 }

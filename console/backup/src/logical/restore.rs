@@ -30,8 +30,9 @@ use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::Catalog,
     reserved_names,
-    sql::{quote_identifier, quote_qualified},
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
+use shardline_mysql::account::Account;
 use shardline_router::row_owner::RowOwners;
 use shardline_syntax::ddl::{Element, ShownTable};
 use std::sync::{Arc, atomic::Ordering};
@@ -56,6 +57,26 @@ pub fn nonempty_databases(manifest: &Manifest, catalog: &Catalog) -> Vec<String>
         catalog.databases.get(*name).is_some_and(|database| !database.tables.is_empty())
     };
     manifest.databases.iter().map(|database| &database.name).filter(has_tables).cloned().collect()
+}
+
+/// Whether a database of the cluster has routines or events.
+///
+/// # Errors
+/// Its home shard is unreachable.
+pub async fn has_programs(
+    catalog: &Catalog,
+    account: &Account,
+    name: &str,
+) -> Result<bool, OperationError> {
+    let home = catalog.databases.get(name).and_then(|it| catalog.shards.get(&it.home));
+    let Some(home) = home else { return Ok(false) };
+    let routines = format!(
+        "SELECT 1 FROM information_schema.routines WHERE CAST(routine_schema AS BINARY) = {} LIMIT 1",
+        quote_string(name)
+    );
+    let mut server = Session::on_server(&home.primary, account).await?;
+    Ok(!server.texts(&routines).await?.is_empty()
+        || catalog.events().iter().any(|it| it.0.database == name))
 }
 
 /// Restores a backup. The `replaced` databases keep their tables until all rows are loaded. Returns

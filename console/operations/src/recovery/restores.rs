@@ -17,7 +17,7 @@ use shardline_backup::logical::{
     leftover::check_unused,
     progress::{Progress, ProgressView},
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
-    restore::{nonempty_databases, restore},
+    restore::{has_programs, nonempty_databases, restore},
     selection::select,
     store,
     target::Target,
@@ -243,7 +243,7 @@ impl Recovery {
         request: &RestoreRequest,
     ) -> Result<RestorePlan, OperationError> {
         let kept = self.source(request).await?;
-        let plan = self.build_restore_plan(&kept, request).await;
+        let plan = self.build_restore_plan(&kept, request).await?;
         if request.dry_run {
             self.check_restore(&kept, request, &plan)?;
         }
@@ -273,7 +273,7 @@ impl Recovery {
         &self,
         kept: &store::StoredBackup,
         request: &RestoreRequest,
-    ) -> RestorePlan {
+    ) -> Result<RestorePlan, OperationError> {
         let (catalog, manifest): (Catalog, _) = (self.control.catalog(), &kept.manifest);
         let begun = self.restores().await;
         // The newest restore that wrote to a database decides whether it is a leftover.
@@ -283,9 +283,17 @@ impl Recovery {
         };
         // Single tables join their databases, which the restore neither replaces nor owns.
         let is_whole = request.tables.is_empty();
-        let replaced = nonempty_databases(manifest, &catalog).into_iter().filter(|_| is_whole);
-        let (leftover, occupied) = replaced.partition(|name| is_left(name));
-        RestorePlan {
+        let mut replaced = nonempty_databases(manifest, &catalog);
+        for name in manifest.databases.iter().map(|it| &it.name) {
+            let may_replace =
+                is_whole && (request.overwrite || is_left(name)) && !replaced.contains(name);
+            if may_replace && has_programs(&catalog, &self.control.account, name).await? {
+                replaced.push(name.clone());
+            }
+        }
+        let (leftover, occupied) =
+            replaced.into_iter().filter(|_| is_whole).partition(|name| is_left(name));
+        Ok(RestorePlan {
             backup: manifest.id.clone(),
             place: kept.text(),
             from_cluster: manifest.cluster.clone(),
@@ -304,7 +312,7 @@ impl Recovery {
             tables: manifest.tables.len() as u64,
             rows: manifest.rows(),
             bytes: manifest.bytes(),
-        }
+        })
     }
 
     /// Starts a restore in the background.
@@ -321,7 +329,7 @@ impl Recovery {
             return Err(OperationError::usage("send a dry run to /restores:plan"));
         }
         let kept = Arc::new(self.source(&request).await?);
-        let plan = self.build_restore_plan(&kept, &request).await;
+        let plan = self.build_restore_plan(&kept, &request).await?;
         self.check_restore(&kept, &request, &plan)?;
         let began_unix_s = unix_s();
         let id = self.fresh_name::<RestoreView>(began_unix_s);

@@ -29,6 +29,7 @@ const SCHEMA: &str = r#"
     SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, sql_mode = ''
     CREATE DEFINER = owner FUNCTION inherited(a VARCHAR(9)) RETURNS VARCHAR(60) DETERMINISTIC RETURN COLLATION(a)
     CREATE DEFINER = owner VIEW z_inner AS SELECT id, price, '👍' AS mark FROM prices WHERE id > 0
+    CREATE DEFINER = owner EVENT marked ON SCHEDULE AT '2036-06-02 00:00:00' DISABLE DO SET @mark = '👍'
     CREATE DEFINER = owner VIEW checked AS SELECT id FROM journal WHERE id > 0 WITH CHECK OPTION
     CREATE ALGORITHM = TEMPTABLE DEFINER = owner VIEW m_middle AS SELECT id, mark, joined(id) AS j FROM z_inner
     CREATE DEFINER = owner SQL SECURITY INVOKER VIEW a_outer AS SELECT * FROM m_middle

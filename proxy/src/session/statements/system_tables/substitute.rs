@@ -65,7 +65,7 @@ impl SubstituteTable<'_> {
         if table == USERS {
             let rows = self.catalog.users.values().map(|account| {
                 let values = columns.iter().map(|column| match user_table::cell(account, column) {
-                    Cell::Text(text) => hex(&text),
+                    Cell::Text(text) => utf8mb3(&text),
                     Cell::Number(number) => number.to_string(),
                 });
                 format!(" UNION ALL SELECT {}", Vec::from_iter(values).join(", "))
@@ -116,7 +116,7 @@ impl SubstituteTable<'_> {
         for (event, _) in events {
             let value = |name: &String| {
                 event::show::column(&event, name, self.catalog)
-                    .map_or("NULL".to_owned(), |it| hex(&it))
+                    .map_or("NULL".to_owned(), |it| utf8mb3(&it))
             };
             let values: Vec<_> = columns.iter().map(value).collect();
             text.push_str(&format!(" UNION ALL SELECT {}", values.join(", ")));
@@ -223,7 +223,7 @@ pub(super) fn name_of(table: &str) -> &'static str {
 fn of_session(column: &str, session: &SessionView) -> String {
     match column {
         "ID" => session.id.to_string(),
-        "USER" => hex(&session.user),
+        "USER" => utf8mb3(&session.user),
         "HOST" => hex(&session.host),
         "DB" => session.database.as_deref().map_or_else(|| "NULL".to_owned(), hex),
         "COMMAND" => hex(&session.command),
@@ -231,7 +231,8 @@ fn of_session(column: &str, session: &SessionView) -> String {
         "TIME_MS" => format!("{:.3}", session.elapsed.as_secs_f64() * 1e3),
         "STATE" => hex(&session.state),
         "INFO" | "INFO_BINARY" if session.statement.is_empty() => "NULL".to_owned(),
-        "INFO" | "INFO_BINARY" => hex(&String::from_utf8_lossy(&session.statement)),
+        "INFO" => utf8mb3(&String::from_utf8_lossy(&session.statement)),
+        "INFO_BINARY" => hex(&String::from_utf8_lossy(&session.statement)),
         _ => "0".to_owned(),
     }
 }
@@ -295,6 +296,11 @@ fn of_table(row: &[Option<Vec<u8>>], first: bool) -> Option<String> {
         false => value,
     });
     Some(format!("SELECT {}", items.collect::<Vec<_>>().join(", ")))
+}
+
+/// Renders a value of a `utf8mb3` column. As on a server, the characters that it lacks become `?`.
+fn utf8mb3(text: &str) -> String {
+    hex(&text.replace(|it: char| it.len_utf8() > 3, "?"))
 }
 
 /// Renders a string literal that is independent of the session's character set and SQL mode.
