@@ -97,7 +97,10 @@ impl Host for Process {
         })
     }
 
-    fn compare_copies(&self, databases: Vec<String>) -> BoxFuture<'static, Vec<Inconsistency>> {
+    fn compare_copies(
+        &self,
+        databases: Vec<String>,
+    ) -> BoxFuture<'static, Result<Vec<Inconsistency>, String>> {
         let control = self.control.clone();
         Box::pin(async move { control.compare_copies(&databases).await })
     }

@@ -53,10 +53,11 @@ pub(super) async fn run(verb: &ImportVerb) -> Result<(), Failure> {
         ImportVerb::Verify(arguments::VerifyArguments { import, repair }) => {
             let view = step(import, "verify", json!({ "repair": repair })).await?;
             match view.verification.filter(|_| view.pending.is_none()).map(|it| it.differing) {
-                Some(rows @ 1..) => {
-                    Err(Failure::new(ExitReason::Failed, format!("{rows} rows differ"))
-                        .hint(format!("run `shardline import verify {} --repair`", view.id)))
-                }
+                Some(rows @ 1..) => Err(Failure::new(
+                    ExitReason::Failed,
+                    format!("{rows} rows or definitions differ"),
+                )
+                .hint(format!("run `shardline import verify {} --repair`", view.id))),
                 _ => Ok(()),
             }
         }

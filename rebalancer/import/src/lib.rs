@@ -75,7 +75,10 @@ pub trait Host: Send + Sync + 'static {
         databases: Vec<String>,
     ) -> BoxFuture<'_, Result<Vec<Inconsistency>, String>>;
     /// Returns those whose broadcast copies or global indexes are wrong. They may be written meanwhile.
-    fn compare_copies(&self, databases: Vec<String>) -> BoxFuture<'static, Vec<Inconsistency>>;
+    fn compare_copies(
+        &self,
+        databases: Vec<String>,
+    ) -> BoxFuture<'static, Result<Vec<Inconsistency>, String>>;
     /// Enables or disables the cluster binlog.
     fn set_binlog(&self, is_enabled: bool) -> BoxFuture<'_, Result<(), String>>;
 }

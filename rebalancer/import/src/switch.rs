@@ -298,7 +298,9 @@ fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
         format!("{} {} is left out; change or drop it, or pass --force", object.kind, object.name)
     } else if let Some(rows) = job.verification.as_ref().map(|it| it.differing).filter(|it| *it > 0)
     {
-        format!("{rows} rows differ; run `shardline import verify --repair`, or pass --force")
+        format!(
+            "{rows} rows or definitions differ; run `shardline import verify --repair`, or pass --force"
+        )
     } else if job.origin == Side::Source && job.settings.was_read_only {
         "the source is read-only, so it may be a replica whose primary still takes writes; stop \
          those writes, wait for the replica, and pass --force"

@@ -117,33 +117,44 @@ impl Link {
         result: &mut Verification,
         tracker: &mut Tracker,
     ) -> Result<()> {
+        let found = self.find_inconsistencies(tracker).await?;
+        let mut remaining = Vec::new();
+        if repairs && !found.is_empty() {
+            let tables = BTreeSet::from_iter(found.iter().map(Inconsistency::name));
+            self.copy_anew(&Vec::from_iter(tables), tracker).await?;
+            remaining = self.find_inconsistencies(tracker).await?;
+        }
+        let mut add = |it: &Inconsistency, is_repaired| {
+            result.add(
+                &it.name(),
+                job::shortened(it.problem.clone()),
+                DifferenceKind::Changed,
+                is_repaired,
+            );
+        };
+        remaining.iter().for_each(|it| add(it, false));
+        for one in found.iter().filter(|one| remaining.iter().all(|it| it.name() != one.name())) {
+            add(one, repairs);
+        }
+        Ok(())
+    }
+
+    async fn find_inconsistencies(&mut self, tracker: &mut Tracker) -> Result<Vec<Inconsistency>> {
+        let incomplete =
+            |reason: String| ImportError::Blocked(format!("cannot compare the shards: {reason}"));
         let (importer, databases) =
             (tracker.importer.clone(), tracker.job.settings.databases.clone());
         let mut found =
-            importer.host.compare_shards(databases.clone()).await.map_err(ImportError::Metadata)?;
+            importer.host.compare_shards(databases.clone()).await.map_err(incomplete)?;
         let mut check = tokio::task::JoinSet::new();
         check.spawn(importer.host.compare_copies(databases));
-        let checked = loop {
-            if let Ok(checked) = tokio::time::timeout(CHECK_PAUSE, check.join_next()).await {
-                break checked.and_then(std::result::Result::ok);
+        loop {
+            if let Ok(Some(checked)) = tokio::time::timeout(CHECK_PAUSE, check.join_next()).await {
+                found.extend(checked.unwrap_or_else(|it| Err(it.to_string())).map_err(incomplete)?);
+                return Ok(found);
             }
             self.catch_up(tracker).await?;
-        };
-        found
-            .extend(checked.ok_or_else(|| {
-                ImportError::Blocked("the check of the shards has failed".into())
-            })?);
-
-        let mut tables = BTreeSet::new();
-        for Inconsistency { database, table, problem } in found {
-            let name = Name(database, table);
-            result.add(&name, job::shortened(problem), DifferenceKind::Changed, repairs);
-            tables.insert(name);
         }
-        if repairs && !tables.is_empty() {
-            self.copy_anew(&Vec::from_iter(tables), tracker).await?;
-        }
-        Ok(())
     }
 
     /// Returns a table's definition, if both sides have the same one after the target has caught up.
@@ -317,6 +328,12 @@ fn count_checks(table: &TableSchema) -> Option<usize> {
 fn condition(shape: &Shape, key: &Key) -> String {
     let values: Key = key.iter().map(|it| readable(it)).collect();
     job::shortened(shape.columns_at(&shape.key).equal(&values))
+}
+
+impl Inconsistency {
+    fn name(&self) -> Name {
+        Name(self.database.clone(), self.table.clone())
+    }
 }
 
 impl Verification {

@@ -67,7 +67,10 @@ async fn a_changed_copy_stops_the_cutover() -> Result<()> {
         )
         .await?;
         let (code, _, message) = import.output(cutover).await?;
-        ensure!(code != Some(0) && message.contains("1 rows differ"), "{damage}: {message}");
+        ensure!(
+            code != Some(0) && message.contains("1 rows or definitions differ"),
+            "{damage}: {message}"
+        );
         import.ends_with(0, "verify 1 --repair").await?;
     }
     import.ends_with(0, cutover).await.map(drop)
@@ -162,12 +165,19 @@ mod slow {
                 sql::run(&mut server, &[damage.replace("INDEX", &index)]).await?;
                 let (code, _, message) = import.output(cutover).await?;
                 ensure!(
-                    code != Some(0) && message.contains("rows differ"),
+                    code != Some(0) && message.contains("rows or definitions differ"),
                     "{shard}: {damage}: {message}"
                 );
                 import.ends_with(0, "verify 1 --repair").await?;
             }
         }
+
+        let mut server = cluster.connect_shard("s2").await?;
+        let index = sql::value(&mut server, "SHOW TABLES FROM d LIKE '\\_%'").await?;
+        sql::run(&mut server, &[format!("RENAME TABLE d.{index} TO d.aside")]).await?;
+        let message = import.ends_with(1, cutover).await?;
+        ensure!(message.contains("cannot compare the shards: d.account"), "{message}");
+        sql::run(&mut server, &[format!("RENAME TABLE d.aside TO d.{index}")]).await?;
         import.ends_with(0, cutover).await.map(drop)
     }
 }

@@ -127,7 +127,9 @@ mod slow {
         source.server.restore_image().await?;
         source.server.restart().await?;
         wait_for_status(&import, "may have written to any table").await?;
-        ensure!(import.ends_with(1, "rollback 1 --yes").await?.contains("2 rows differ"));
+        ensure!(
+            import.ends_with(1, "rollback 1 --yes").await?.contains("2 rows or definitions differ")
+        );
         import.ends_with(0, "verify 1 --repair").await?;
         import.ends_with(0, "rollback 1 --yes").await?;
         sql::error_of(&mut client, "UPDATE shop.t SET balance = -1").await?;

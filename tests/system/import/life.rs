@@ -84,7 +84,7 @@ async fn clients_notice_neither_the_cutover_nor_the_rollback() -> Result<()> {
     })
     .await?;
     ensure!(import.ends_with(1, "verify 1").await?.contains("changed: shop.big WHERE `id` = 77"));
-    ensure!(import.ends_with(1, "cutover 1 --yes").await?.contains("1 rows differ"));
+    ensure!(import.ends_with(1, "cutover 1 --yes").await?.contains("1 rows or definitions differ"));
     ensure!(import.json("verify 1 --repair").await?["verification"]["repaired"] == 1);
 
     let mut last = (501, 1);

@@ -10,7 +10,11 @@ use shardline_admin::error::OperationError;
 use shardline_backup::logical::session::Session;
 use shardline_import::Inconsistency;
 use shardline_model::catalog::{Catalog, Table, TableKind};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
+
+/// Attempts to check one object, and the pause in between. A schema change interrupts a check.
+const ATTEMPTS_MAX: u32 = 3;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 fn tables_of<'c>(catalog: &'c Catalog, databases: &[String]) -> Vec<&'c Table> {
     let tables = catalog.tables().filter(|it| databases.contains(&it.database));
@@ -50,15 +54,13 @@ impl ControlPlane {
         Ok(found)
     }
 
-    /// Returns those whose broadcast copies or global indexes are wrong.
-    pub(crate) async fn compare_copies(&self, databases: &[String]) -> Vec<Inconsistency> {
+    /// Returns those whose broadcast copies or global indexes are wrong, or else why one of them
+    /// could not be checked.
+    pub(crate) async fn compare_copies(
+        &self,
+        databases: &[String],
+    ) -> Result<Vec<Inconsistency>, String> {
         let catalog = self.catalog();
-        let authority = Authority {
-            repairs: false,
-            chosen: None,
-            outdated: Default::default(),
-            loaded: Default::default(),
-        };
         let mut found = Vec::new();
         for table in tables_of(&catalog, databases) {
             let copies =
@@ -66,13 +68,36 @@ impl ControlPlane {
             let indexes =
                 catalog.global_indexes_of(table.id).map(|it| Subject::GlobalIndex(it.table));
             for subject in Vec::from_iter(copies.into_iter().chain(indexes)) {
-                let object = format!("{}.{}", table.database, table.name);
-                let mut report = ObjectReport { object, ..ObjectReport::default() };
-                scan::check(self, None, &subject, &authority, &Default::default(), &mut report)
-                    .await;
-                found.extend(report.rows.into_iter().take(1).map(|row| inconsistency(table, row)));
+                let row = self.first_inconsistent_row(table, &subject).await?;
+                found.extend(row.map(|row| inconsistency(table, row)));
             }
         }
-        found
+        Ok(found)
+    }
+
+    async fn first_inconsistent_row(
+        &self,
+        table: &Table,
+        subject: &Subject,
+    ) -> Result<Option<String>, String> {
+        let authority = Authority {
+            repairs: false,
+            chosen: None,
+            outdated: Default::default(),
+            loaded: Default::default(),
+        };
+        let (object, mut attempts) = (format!("{}.{}", table.database, table.name), 0);
+        loop {
+            let mut report = ObjectReport { object: object.clone(), ..ObjectReport::default() };
+            scan::check(self, None, subject, &authority, &Default::default(), &mut report).await;
+            attempts += 1;
+            match (report.rows.into_iter().next(), report.error) {
+                (None, Some(error)) if attempts == ATTEMPTS_MAX => {
+                    return Err(format!("{object}: {error}"));
+                }
+                (None, Some(_)) => tokio::time::sleep(RETRY_PAUSE).await,
+                (row, _) => return Ok(row),
+            }
+        }
     }
 }
