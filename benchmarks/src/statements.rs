@@ -120,5 +120,5 @@ async fn round_trips(session: &mut Conn, case: &Case, fresh: &mut u64) -> Result
 
 pub(crate) fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
-    figures[figures.len() / 2]
+    figures[(figures.len() - 1) / 2].midpoint(figures[figures.len() / 2])
 }
