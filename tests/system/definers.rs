@@ -81,7 +81,12 @@ async fn the_backend_account_reaches_no_file_and_no_account() -> Result<()> {
     for _ in 0..4 {
         // The same pooled connection serves both.
         ensure!(sql::value(&mut root, "SELECT COUNT(*) > 0 FROM mysql.user").await? == "1");
-        ensure!(sql::error_of(&mut app, "SELECT own.f()").await? == 1142);
+        // A result of 0 is from the first definition, and any other from `mysql.db`.
+        let found = sql::value(&mut app, "SELECT own.f()").await;
+        ensure!(
+            found.as_ref().is_err_and(|it| format!("{it:#}").contains("ERROR 1142")),
+            "{found:?}"
+        );
     }
     let global = "SELECT COUNT(*), SUM(file_priv = 'Y' OR super_priv = 'Y') FROM mysql.user \
                   WHERE user LIKE 'shardline-%'";
