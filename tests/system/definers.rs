@@ -68,8 +68,10 @@ async fn an_own_view_or_routine_grants_nothing() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backend_account_reaches_no_file_and_no_account() -> Result<()> {
     let (cluster, mut root, mut app) = start().await?;
-    // The proxy does not know what this function does, so only the server can deny it.
-    sql::run(&mut root, &["CREATE FUNCTION own.f() RETURNS INT DETERMINISTIC RETURN 0"]).await?;
+    // The proxy does not know what this function does, so only the server can deny it. A process reads
+    // the bodies once after its start, but not their security, so both definitions say INVOKER.
+    let known = "CREATE FUNCTION own.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER RETURN 0";
+    sql::run(&mut root, &[known]).await?;
     for shard in &cluster.shards {
         let replaced = [
             "DROP FUNCTION own.f",
