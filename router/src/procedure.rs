@@ -16,7 +16,9 @@ mod text;
 
 pub use anchored::with_declared_types;
 pub use context::Destination;
-pub use details::{Detail, DetailedColumn, derived_with_details, with_details};
+pub use details::{
+    Detail, DetailedColumn, derived_with_details, has_builtin_side_effects, with_details,
+};
 pub use digits::{Digits, may_divide, with_digits};
 pub use integer_expr::IntegerExpr;
 pub use kind::{Charset, NativeValues, VariableType};

@@ -25,7 +25,8 @@ pub enum Detail {
 }
 
 impl Detail {
-    fn select(self, value: &str) -> String {
+    /// Returns the select item for an expression's detail. It is NULL if the text says all.
+    pub fn select(self, value: &str) -> String {
         match self {
             Self::JsonTypes => json_types(value),
             Self::UnixTime => ExactMatch::select_instant(value),
@@ -46,9 +47,14 @@ pub struct DetailedColumn {
     pub detail: Detail,
 }
 
-/// Appends an item for each of `columns`. `None` if the query cannot be extended, or may not run twice.
+/// Whether a query assigns a variable, takes a named lock or advances a sequence.
+pub fn has_builtin_side_effects(sql: &[u8], mode: SqlMode) -> bool {
+    Pieces::of(sql, mode).is_ok_and(|it| has_side_effects(&it))
+}
+
+/// Appends an item for each of `columns`. `None` if the query cannot be extended.
 pub fn with_details(sql: &[u8], mode: SqlMode, columns: &[DetailedColumn]) -> Option<Vec<u8>> {
-    let pieces = Pieces::of(sql, mode).ok().filter(|it| !has_side_effects(it))?;
+    let pieces = Pieces::of(sql, mode).ok()?;
     let shape = shape::of(&pieces).filter(|it| !it.distinct)?;
     let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let numbered = shape.items.iter().take_while(|it| !pieces.is(it.end - 1, TokenKind::Star));
@@ -92,7 +98,7 @@ pub fn derived_with_details(
     width: usize,
     columns: &[DetailedColumn],
 ) -> Option<Vec<u8>> {
-    let pieces = Pieces::of(sql, mode).ok().filter(|it| !has_side_effects(it))?;
+    let pieces = Pieces::of(sql, mode).ok()?;
     let name = |at: usize| format!("`value {at}`");
     let names = Vec::from_iter((0..width).map(name)).join(",");
     let details = Vec::from_iter(columns.iter().map(|it| it.detail.select(&name(it.at)))).join(",");

@@ -128,10 +128,15 @@ async fn repeated_local_times_and_rounded_numbers() -> Result<()> {
     compare_with_one_server(&cluster, &KEYS[..2]).await?;
 
     // Triggers, procedures and cascades copy such a time.
+    compare_script(&cluster, include_str!("repeated_hour.sql")).await
+}
+
+/// Runs each line through the proxy and on one server.
+async fn compare_script(cluster: &UpCluster, script: &str) -> Result<()> {
     let (mut client, mut server) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
     sql::run(&mut client, &["CREATE DATABASE sharded", "USE sharded"]).await?;
     sql::run(&mut server, &["CREATE DATABASE plain", "USE plain"]).await?;
-    for statement in include_str!("repeated_hour.sql").lines() {
+    for statement in script.lines() {
         let expected = sql::rows(&mut server, statement).await?;
         let found = sql::rows(&mut client, statement).await?;
         ensure!(found == expected, "{statement}:\nexpected {expected:?}\nfound    {found:?}");
@@ -170,6 +175,11 @@ mod slow {
         }
         ensure!(results[0] == results[1], "{results:?}");
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn outputs_and_queries_with_side_effects_keep_values() -> Result<()> {
+        compare_script(&start().await?, include_str!("hidden_values.sql")).await
     }
 
     #[tokio::test(flavor = "multi_thread")]

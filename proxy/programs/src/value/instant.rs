@@ -1,13 +1,17 @@
 //! A `TIMESTAMP` whose local time may occur twice, at the end of daylight saving time. MariaDB copies
 //! it between columns and variables as Unix time, but would read its text as either moment. MySQL
-//! copies the text.
+//! does so only between equal precisions, and without `NO_ZERO_DATE`; otherwise it copies the text.
 
 use crate::frame::Conversion;
 use jiff::{
+    Timestamp,
     civil::{Date, DateTime},
     tz::Offset,
 };
-use shardline_router::reserved::{CONVERSIONS, OWN_SCHEMA};
+use shardline_router::{
+    lexer::SqlMode,
+    reserved::{CONVERSIONS, OWN_SCHEMA},
+};
 
 /// The most digits in a fraction of a second.
 const DIGITS_MAX: usize = 6;
@@ -20,40 +24,58 @@ pub struct Instant {
     pub local: String,
     /// Its Unix time.
     pub unix_time: String,
+    /// Whether it is for MariaDB, which has no literal with an offset.
+    pub(super) is_mariadb: bool,
 }
 
 impl Instant {
     /// Returns the value that stands for it in a result.
-    pub fn encode(local: &[u8], unix_time: &[u8]) -> Vec<u8> {
-        [local, unix_time].join(&0)
+    pub fn encode(local: &[u8], unix_time: &[u8], mode: SqlMode) -> Vec<u8> {
+        [local, unix_time, if mode.is_mariadb() { b"M" } else { b"" }].join(&0)
     }
 
     /// Reads the result of [`Self::encode`]; `None` for a plain text.
     pub(super) fn decode(value: &str) -> Option<Self> {
-        let (local, unix_time) = value.split_once('\0')?;
-        Some(Self { local: local.to_owned(), unix_time: unix_time.to_owned() })
+        let (local, rest) = value.split_once('\0')?;
+        let (unix_time, family) = rest.split_once('\0')?;
+        Some(Self {
+            local: local.to_owned(),
+            unix_time: unix_time.to_owned(),
+            is_mariadb: !family.is_empty(),
+        })
     }
 
     fn fraction(&self) -> &str {
         self.local.split_once('.').map_or("", |it| it.1)
     }
 
-    /// Returns what a `TIMESTAMP(digits)` stores for it.
-    pub(super) fn with_digits(&self, digits: usize) -> Self {
+    /// Returns what a `TIMESTAMP(digits)` stores for it; `None` if that copies its text.
+    pub(super) fn with_digits(&self, digits: usize) -> Option<Self> {
+        if !self.is_mariadb {
+            return (digits == self.fraction().len()).then(|| self.clone());
+        }
         let fraction = format!("{:0<digits$.digits$}", self.fraction());
         let with = |text: &str| {
             let whole = text.split('.').next().unwrap_or_default();
             if digits == 0 { whole.to_owned() } else { format!("{whole}.{fraction}") }
         };
-        Self { local: with(&self.local), unix_time: with(&self.unix_time) }
+        Some(Self { local: with(&self.local), unix_time: with(&self.unix_time), is_mariadb: true })
     }
 
     /// Returns an expression that a `TIMESTAMP` column stores as this moment.
     pub(super) fn sql(&self) -> String {
-        format!("{}({})", function(self.fraction().len()), self.unix_time)
+        if self.is_mariadb {
+            return format!("{}({})", function(self.fraction().len()), self.unix_time);
+        }
+        let (whole, fraction) =
+            self.unix_time.split_at(self.unix_time.find('.').unwrap_or(self.unix_time.len()));
+        match whole.parse().ok().and_then(|it| Timestamp::from_second(it).ok()) {
+            Some(time) => format!("'{}{fraction}+00:00'", time.strftime("%F %T")),
+            None => format!("'{}'", self.local),
+        }
     }
 
-    /// The functions that its SQL calls, as MariaDB has no literal with an offset.
+    /// The functions that its SQL calls on MariaDB.
     pub fn functions() -> impl Iterator<Item = Conversion> {
         (0..=DIGITS_MAX).map(|digits| Conversion {
             function: function(digits),

@@ -186,7 +186,7 @@ impl Value {
             Self::Json(_) | Self::Ambiguous { .. } | Self::EnumError => return Some(self.clone()),
             Self::Instant(instant) => {
                 let declared = DataType::of(&column.column_type);
-                let stored = instant.with_digits(declared.argument(0).unwrap_or(0));
+                let stored = instant.with_digits(declared.argument(0).unwrap_or(0))?;
                 return declared.is("timestamp").then_some(Self::Instant(stored));
             }
             Self::Encoded { charset, .. } => {

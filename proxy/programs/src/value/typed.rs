@@ -5,7 +5,7 @@ use super::{DataType, Instant, Storage, Value, charset, json_type::JsonType};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{
-    catalog::{Catalog, Column},
+    catalog::{Catalog, Column, Table},
     sql::FLOAT_NEGATIVE_ZERO,
 };
 use shardline_router::{
@@ -84,8 +84,13 @@ impl TypedValue {
 
     /// Whether a result column is an `ENUM` whose error value prints as one of its members.
     pub fn has_empty_member(column: &ColumnDefinition, catalog: &Catalog) -> bool {
-        origin(column, catalog)
+        string_origin(column, catalog)
             .is_some_and(|it| DataType::of(&it.column_type).storage() == Storage::EmptyMember)
+    }
+
+    /// Whether a result column shows a column of a base table, and no expression.
+    pub fn is_table_column(column: &ColumnDefinition, catalog: &Catalog) -> bool {
+        origin(column, catalog).is_some_and(|(table, _)| !table.is_view())
     }
 
     /// Returns a signed integer, or NULL.
@@ -149,7 +154,7 @@ impl TypedValue {
             _ => {
                 let charset = charset::of_id(column.charset);
                 let literal = Value::of_bytes(charset.unwrap_or_default(), bytes);
-                let declared = catalog.and_then(|catalog| origin(column, catalog));
+                let declared = catalog.and_then(|catalog| string_origin(column, catalog));
                 let kind =
                     declared.and_then(|it| string_kind(DataType::of(&it.column_type), &literal));
                 (
@@ -166,11 +171,18 @@ impl TypedValue {
     pub fn of_variable(literal: Value, variable: &VariableType, is_mariadb: bool) -> Self {
         let unix_time = match &literal {
             Value::Ambiguous { exact: ExactMatch::Instant(time), .. } => Some(time.clone()),
+            Value::Instant(it) if !it.is_mariadb => Some(it.unix_time.clone()),
             _ => None,
         };
         let literal = literal.into_stored();
         let VariableType::Declared { text, charset, .. } = variable else { return literal.into() };
         let declared = DataType::of(text);
+        let literal = match (literal, declared.storage()) {
+            (Value::Number(it), Storage::Float) if it == FLOAT_NEGATIVE_ZERO => {
+                Value::negative_zero()
+            }
+            (literal, _) => literal,
+        };
         let length = declared.argument(0);
         let width = length.filter(|_| declared.has("zerofill")).unwrap_or(0);
         let scale = declared.argument(1);
@@ -253,6 +265,9 @@ impl TypedValue {
             {
                 return Some(Value::Number(FLOAT_NEGATIVE_ZERO.to_owned()));
             }
+            (Storage::Timestamp, Value::Instant(it)) if !it.is_mariadb => {
+                return Some(self.literal.clone());
+            }
             (Storage::Float, _) => Number,
             (Storage::EmptyMember, _) => Storage::Other,
             (Char | Varbinary, Value::Number(_)) => return Some(self.literal.clone()),
@@ -304,9 +319,7 @@ impl TypedValue {
         let fits = match (&value, *plain) {
             (Value::Null | Value::EnumError, _) => true,
             (Value::Instant(instant), _) => {
-                return Some(Value::Instant(
-                    instant.with_digits(declared.argument(0).unwrap_or(0)),
-                ));
+                return instant.with_digits(declared.argument(0).unwrap_or(0)).map(Value::Instant);
             }
             (Value::Json(_), _) => declared.storage() == Storage::Json,
             (Value::Number(text), NativeValues::Integers(least, most)) => {
@@ -347,6 +360,8 @@ impl TypedValue {
         let collation = self.collation.as_deref();
         match (&self.literal, &self.kind) {
             (Value::Text(text), Kind::BinaryJson) => Value::Json(text.clone()).sql(),
+            // A string with an offset is only for assignments.
+            (Value::Instant(it), _) if !it.is_mariadb => Value::Text(it.local.clone()).sql(),
             (_, Kind::Temporal(_)) => self.literal.sql(),
             (Value::EnumError, _) => {
                 Self { literal: self.literal.printed().clone(), ..self.clone() }.bare()
@@ -377,7 +392,7 @@ impl TypedValue {
     pub fn typed(&self) -> String {
         let bare = self.bare();
         match self.kind {
-            _ if matches!(self.literal, Value::Instant(_)) => bare,
+            _ if matches!(&self.literal, Value::Instant(it) if it.is_mariadb) => bare,
             Kind::Unsigned { .. } | Kind::Bit { .. } => format!("CAST({bare} AS UNSIGNED)"),
             Kind::Real { scale: Some(scale), .. } => format!("ROUND({bare},{scale})"),
             Kind::Real { is_float: true, .. } => format!("CAST({bare} AS FLOAT)"),
@@ -460,10 +475,16 @@ pub fn kept_by_cursor(column: &ColumnDefinition, value: &[u8]) -> Option<String>
     Some(format!("{:e}", number.floor() + fraction))
 }
 
-/// Returns the table column that a result column of a fixed-length string type shows.
-fn origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<&'c Column> {
-    let name = |bytes| str::from_utf8(bytes).ok().filter(|_| column.kind == ColumnType::String);
-    catalog.table(name(&column.schema)?, name(&column.org_table)?)?.column(name(&column.org_name)?)
+/// Returns the column of a table or view that a result column shows.
+fn origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<(&'c Table, &'c Column)> {
+    let name = |bytes| str::from_utf8(bytes).ok();
+    let table = catalog.table(name(&column.schema)?, name(&column.org_table)?)?;
+    Some((table, table.column(name(&column.org_name)?)?))
+}
+
+/// The same for a result column of a fixed-length string type.
+fn string_origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<&'c Column> {
+    (column.kind == ColumnType::String).then(|| Some(origin(column, catalog)?.1))?
 }
 
 /// Recognizes the types that a server prints as strings, but does not store as such.

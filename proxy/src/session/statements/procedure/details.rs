@@ -1,16 +1,19 @@
 //! Reads values with what their text does not show: the types inside MySQL's JSON, the moment of a
 //! `TIMESTAMP` in a repeated hour, an `ENUM`'s error value, and the sign of a zero. Only a result shows
-//! which values need that, so such a query runs a second time.
+//! which values need that, so such a query runs a second time, unless it has side effects.
 
 use super::ProcedureStepError;
-use crate::{cluster::memos::SchemaVersion, session::Session};
+use crate::{cluster::memos::SchemaVersion, error::failure::Failure, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::sql::quote_qualified;
 use shardline_programs::value::{Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
+    lexer::SqlMode,
     plan::ExactMatch,
-    procedure::{Detail, DetailedColumn, derived_with_details, with_details},
+    procedure::{
+        Detail, DetailedColumn, derived_with_details, has_builtin_side_effects, with_details,
+    },
 };
 use shardline_rowwise::calls::has_calls;
 use shardline_wire::{column::ColumnDefinition, value::ColumnType};
@@ -26,52 +29,168 @@ pub(crate) async fn read_typed(
     sql: &[u8],
     format: ResultFormat,
 ) -> Result<TextResult, ProcedureStepError> {
-    let mut plain = session.rows_in(sql, format).await?;
-    let (mut columns, mut clocks) = (Vec::new(), Vec::new());
-    for (at, column) in plain.columns.iter().enumerate() {
-        let mut values = plain.rows.iter().filter_map(|row| row[at].as_ref());
-        let detail = match column.kind {
-            ColumnType::Json => values.next().map(|_| Detail::JsonTypes),
-            ColumnType::String
-                if values.any(Bytes::is_empty)
-                    && TypedValue::has_empty_member(column, &session.exec.catalog()) =>
-            {
-                Some(Detail::EnumError)
-            }
-            _ if !session.exec.mode.is_mariadb() => None,
-            ColumnType::Float if !column.org_name.is_empty() => {
-                values.any(|it| it.as_ref() == b"0e0").then_some(Detail::NegativeZero)
-            }
-            ColumnType::Timestamp => {
-                let days = values.filter_map(|it| Instant::year_and_day(it)).collect();
-                Box::pin(may_repeat(session, days)).await?.then_some(Detail::UnixTime)
-            }
-            ColumnType::DateTime
-                if column.org_name.is_empty() && Instant::is_current_time(&column.name) =>
-            {
-                clocks.push(at);
-                None
-            }
-            _ => None,
-        };
-        columns.extend(detail.map(|detail| DetailedColumn {
-            at,
-            name: qualified_name(column),
-            detail,
-        }));
-    }
     let exec = &session.exec;
-    if !columns.is_empty() && !has_calls(sql, exec.mode, exec.state.database(), &exec.catalog()) {
-        Box::pin(read_again(session, (sql, format), &mut plain, &columns)).await?;
+    let runs_once = has_builtin_side_effects(sql, exec.mode)
+        || has_calls(sql, exec.mode, exec.state.database(), &exec.catalog());
+    let mut result = if runs_once {
+        Box::pin(read_once(session, sql, format)).await?
+    } else {
+        let mut plain = session.rows_in(sql, format).await?;
+        let columns = ambiguous_columns(session, &plain).await?;
+        if !columns.is_empty() {
+            Box::pin(read_again(session, (sql, format), &mut plain, &columns)).await?;
+        }
+        plain
+    };
+
+    for at in 0..result.columns.len() {
+        let column = &result.columns[at];
+        let is_clock = column.kind == ColumnType::DateTime
+            && column.org_name.is_empty()
+            && Instant::is_current_time(&column.name);
+        if is_clock && session.exec.mode.is_mariadb() {
+            Box::pin(resolve_clock(session, &mut result, at)).await?;
+        }
     }
-    for at in clocks {
-        Box::pin(resolve_clock(session, &mut plain, at)).await?;
+    Ok(result)
+}
+
+/// Returns what the text of a column's values may not show.
+fn hidden_detail(
+    session: &Session,
+    at: usize,
+    column: &ColumnDefinition,
+) -> Option<DetailedColumn> {
+    let (is_mariadb, is_column) = (session.exec.mode.is_mariadb(), !column.org_name.is_empty());
+    let detail = match column.kind {
+        ColumnType::Json => Detail::JsonTypes,
+        ColumnType::String if TypedValue::has_empty_member(column, &session.exec.catalog()) => {
+            Detail::EnumError
+        }
+        ColumnType::Float if is_mariadb && is_column => Detail::NegativeZero,
+        ColumnType::Timestamp if (is_mariadb || is_column) && uses_instants(session) => {
+            Detail::UnixTime
+        }
+        _ => return None,
+    };
+    Some(DetailedColumn { at, name: qualified_name(column), detail })
+}
+
+/// Returns the columns in which a value's text may stand for another value.
+async fn ambiguous_columns(
+    session: &mut Session,
+    plain: &TextResult,
+) -> Result<Vec<DetailedColumn>, ProcedureStepError> {
+    let mut columns = Vec::new();
+    for (at, column) in plain.columns.iter().enumerate() {
+        let Some(column) = hidden_detail(session, at, column) else { continue };
+        let mut values = plain.rows.iter().filter_map(|row| row[at].as_ref());
+        let is_ambiguous = match column.detail {
+            Detail::JsonTypes => values.next().is_some(),
+            Detail::EnumError => values.any(Bytes::is_empty),
+            Detail::NegativeZero => values.any(|it| it.as_ref() == b"0e0"),
+            Detail::UnixTime => {
+                let days = values.filter_map(|it| Instant::year_and_day(it)).collect();
+                Box::pin(may_repeat(session, days)).await?
+                    && Box::pin(copies_unix_time(session)).await?
+            }
+        };
+        columns.extend(is_ambiguous.then_some(column));
     }
-    Ok(plain)
+    Ok(columns)
+}
+
+/// Runs a query with side effects. A shard describes its result first, so that the details of table
+/// columns are read at once. An expression would be evaluated again for its detail.
+async fn read_once(
+    session: &mut Session,
+    sql: &[u8],
+    format: ResultFormat,
+) -> Result<TextResult, ProcedureStepError> {
+    let mut columns = Vec::new();
+    if sql.windows(4).any(|it| it.eq_ignore_ascii_case(b"FROM")) {
+        let catalog = session.exec.catalog();
+        match session.prepare_on_shard(sql, &catalog).await {
+            Ok(statement) => columns.extend(
+                (statement.columns.iter().enumerate())
+                    .filter(|(_, column)| TypedValue::is_table_column(column, &catalog))
+                    .filter_map(|(at, column)| hidden_detail(session, at, column)),
+            ),
+            // The query itself reports its error.
+            Err(Failure::Sql(_)) => {}
+            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
+        }
+    }
+
+    let detailed = with_details(sql, session.exec.mode, &columns).filter(|_| !columns.is_empty());
+    let Some(detailed) = detailed else { return session.rows_in(sql, format).await };
+    let mut result = session.rows_in(&detailed, format).await?;
+    merge_details(session, &mut result, &columns).await?;
+    Ok(result)
+}
+
+/// Moves the last columns of a result, which have the details of `columns`, into their values.
+pub(super) async fn merge_details(
+    session: &mut Session,
+    result: &mut TextResult,
+    columns: &[DetailedColumn],
+) -> Result<(), ProcedureStepError> {
+    let width = result.columns.len().saturating_sub(columns.len());
+    let is_instant = |(column, found): (&DetailedColumn, &Option<Bytes>)| {
+        column.detail == Detail::UnixTime && found.is_some()
+    };
+    let has_instants =
+        result.rows.iter().any(|row| columns.iter().zip(&row[width..]).any(is_instant))
+            && Box::pin(copies_unix_time(session)).await?;
+    if has_instants {
+        Box::pin(prepare_functions(session)).await;
+    }
+
+    result.columns.truncate(width);
+    for row in &mut result.rows {
+        for (column, found) in columns.iter().zip(row.split_off(width)) {
+            let found = found.filter(|_| has_instants || column.detail != Detail::UnixTime);
+            if let Some((value, found)) = row[column.at].as_mut().zip(found) {
+                *value = with_detail(value, column.detail, &found, session.exec.mode);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether a server would copy a `TIMESTAMP` as Unix time in this session.
+async fn copies_unix_time(session: &mut Session) -> Result<bool, ProcedureStepError> {
+    if session.exec.mode.is_mariadb() {
+        return Ok(true);
+    }
+    let sql = b"SELECT 1 FROM DUAL WHERE NOT LOCATE('NO_ZERO_DATE', @@sql_mode) LIMIT 1";
+    let found = session.query_any_shard(sql).await.map_err(ProcedureStepError::Ended)?;
+    Ok(!found.rows.is_empty())
+}
+
+fn with_detail(value: &[u8], detail: Detail, found: &[u8], mode: SqlMode) -> Bytes {
+    match detail {
+        Detail::JsonTypes => [value, found].join(&0).into(),
+        Detail::UnixTime => Instant::encode(value, found, mode).into(),
+        Detail::EnumError => Bytes::from_static(TypedValue::ENUM_ERROR),
+        Detail::NegativeZero => Value::negative_zero().sql().into(),
+    }
+}
+
+/// Whether the session may need the Unix time of a `TIMESTAMP`, and can write one.
+fn uses_instants(session: &Session) -> bool {
+    let (catalog, state) = (session.exec.catalog(), &session.exec.state);
+    // An import's source lacks the functions that write such a value.
+    let passes_through =
+        |name| catalog.import_routes().any(|(it, _)| it.is_passing() && it.has(name));
+    !state.variable("time_zone").is_some_and(|it| it.as_str().starts_with("'+"))
+        && !state.database().is_some_and(passes_through)
 }
 
 async fn prepare_functions(session: &Session) {
-    session.prepare_conversions(&Vec::from_iter(Instant::functions().map(Some))).await;
+    if session.exec.mode.is_mariadb() {
+        session.prepare_conversions(&Vec::from_iter(Instant::functions().map(Some))).await;
+    }
 }
 
 /// Adds the Unix time to the values of a column that shows the current time, if that is ambiguous.
@@ -90,7 +209,7 @@ async fn resolve_clock(
     prepare_functions(session).await;
     for value in plain.rows.iter_mut().filter_map(|row| row[at].as_mut()) {
         if let Some(time) = Instant::unix_time_near(value, &now) {
-            *value = Instant::encode(value, time.as_bytes()).into();
+            *value = Instant::encode(value, time.as_bytes(), session.exec.mode).into();
         }
     }
     Ok(())
@@ -118,7 +237,7 @@ async fn read_again(
         match detailed {
             Err(ProcedureStepError::Raised(it)) if REWRITE_ERRORS.contains(&it.error.number) => {}
             detailed => {
-                add_details(plain, &detailed?, columns);
+                add_details(plain, &detailed?, columns, session.exec.mode);
                 break;
             }
         }
@@ -131,16 +250,12 @@ async fn may_repeat(
     session: &mut Session,
     days: BTreeSet<(i16, i64)>,
 ) -> Result<bool, ProcedureStepError> {
-    let (catalog, state) = (session.exec.catalog(), &session.exec.state);
-    let zone = state.variable("time_zone").map_or("", |it| it.as_str()).to_owned();
-    // An import's source lacks the functions that write such a value.
-    let passes_through =
-        |name| catalog.import_routes().any(|(it, _)| it.is_passing() && it.has(name));
-    if days.is_empty() || zone.starts_with("'+") || state.database().is_some_and(passes_through) {
+    if days.is_empty() || !uses_instants(session) {
         return Ok(false);
     }
-    let (version, shared) = (SchemaVersion::of(&catalog), session.exec.shared.clone());
-    drop(catalog);
+    let zone = session.exec.state.variable("time_zone").map_or("", |it| it.as_str()).to_owned();
+    let (version, shared) =
+        (SchemaVersion::of(&session.exec.catalog()), session.exec.shared.clone());
 
     for year in BTreeSet::from_iter(days.iter().map(|it| it.0)) {
         let key = (zone.clone(), year);
@@ -168,7 +283,12 @@ async fn may_repeat(
 }
 
 /// Adds the details to the values of `columns`. `detailed` has them after the query's own columns.
-fn add_details(plain: &mut TextResult, detailed: &TextResult, columns: &[DetailedColumn]) {
+fn add_details(
+    plain: &mut TextResult,
+    detailed: &TextResult,
+    columns: &[DetailedColumn],
+    mode: SqlMode,
+) {
     // The rows may be in another order, and those with volatile values such as UUID() have changed.
     let width = plain.columns.len();
     let mut equal: HashMap<_, VecDeque<_>> = HashMap::new();
@@ -189,12 +309,7 @@ fn add_details(plain: &mut TextResult, detailed: &TextResult, columns: &[Detaile
                 .or_else(|| by_text.get(&row[at]).copied());
             let found = partner.and_then(|it| it[width + number].as_ref());
             let Some((value, found)) = row[at].as_mut().zip(found) else { continue };
-            *value = match detail {
-                Detail::JsonTypes => [&value[..], found].join(&0).into(),
-                Detail::UnixTime => Instant::encode(value, found).into(),
-                Detail::EnumError => Bytes::from_static(TypedValue::ENUM_ERROR),
-                Detail::NegativeZero => Value::negative_zero().sql().into(),
-            };
+            *value = with_detail(value, detail, found, mode);
         }
     }
 }

@@ -134,7 +134,7 @@ impl Session {
     pub(super) async fn run_pushed(
         &mut self,
         frame: &mut Frame,
-        Pushdown { block, outputs, needs_commit, ticket }: Pushdown,
+        Pushdown { block, outputs, details, needs_commit, ticket }: Pushdown,
     ) -> Result<(), ProcedureStepError> {
         let names = match outputs.is_empty() {
             true => None,
@@ -166,10 +166,10 @@ impl Session {
         let Some(held) = held else { return Ok(()) };
         let unreadable =
             || SqlError::internal("cannot decode the output parameters of a procedure");
-        let TextResult { columns, mut rows } =
-            decoded(held.packets, self.exec.client.capabilities, Protocol::Text)
-                .ok_or_else(unreadable)?;
-        let values = self.typed_row(&columns, &rows.pop().ok_or_else(unreadable)?);
+        let mut result = decoded(held.packets, self.exec.client.capabilities, Protocol::Text)
+            .ok_or_else(unreadable)?;
+        super::details::merge_details(self, &mut result, &details).await?;
+        let values = self.typed_row(&result.columns, result.rows.first().ok_or_else(unreadable)?);
         self.put(frame, outputs.into_iter().map(Target::Local).zip(values).collect()).await
     }
 

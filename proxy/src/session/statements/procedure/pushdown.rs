@@ -4,11 +4,17 @@
 
 use super::frame::Frame;
 use crate::execute::{block::Block, transaction::write_set::WriteSetEntry};
-use shardline_model::{id::ShardId, sql::quote_identifier};
-use shardline_programs::value::DataType;
+use shardline_model::{
+    id::ShardId,
+    sql::{quote_identifier, select_float},
+};
+use shardline_programs::value::{DataType, Storage};
 use shardline_router::{
     plan::{InsertId, Plan, SessionStatement, ShardSql, Single, Target},
-    procedure::{self, Instruction, Outline, ParameterMode, Part, ProgramSql, TransactionControl},
+    procedure::{
+        self, Detail, DetailedColumn, Instruction, Outline, ParameterMode, Part, ProgramSql,
+        TransactionControl,
+    },
 };
 use shardline_txn_driver::ticket::Ticket;
 
@@ -22,6 +28,8 @@ pub(super) struct Pushdown {
     pub(super) block: Block,
     /// The OUT and INOUT parameters. If there are any, the block ends by selecting them.
     pub(super) outputs: Vec<usize>,
+    /// The outputs whose details it selects after them.
+    pub(super) details: Vec<DetailedColumn>,
     /// Whether the block leaves its COMMIT to the session, for the lock check.
     pub(super) needs_commit: bool,
     /// What must be confirmed about the block's reads before it commits.
@@ -136,16 +144,29 @@ impl BodyPlan {
         }
         let (mut sql, mut outputs, mut selected) =
             (b"BEGIN NOT ATOMIC ".to_vec(), Vec::new(), Vec::new());
+        let mut details = Vec::new();
         for (number, mode) in procedure.parameters.iter().enumerate() {
             let name = quote_identifier(&procedure.variables[number].name);
-            let (kind, value) =
-                (&frame.conversions[number].as_ref()?.declared, frame.values[number].typed());
-            sql.extend(format!("DECLARE {name} {kind} DEFAULT {value}; ").bytes());
-            if *mode != ParameterMode::In {
-                outputs.push(number);
-                selected.push(DataType::of(kind).select(&name));
+            let declared = &frame.conversions[number].as_ref()?.declared;
+            let kind = DataType::of(declared);
+            // Strict mode accepts no literal for the error value of such an ENUM.
+            (kind.storage() != Storage::EmptyMember).then_some(())?;
+            let value = frame.values[number].assigned(kind.storage());
+            sql.extend(format!("DECLARE {name} {declared} DEFAULT {value}; ").bytes());
+            if *mode == ParameterMode::In {
+                continue;
             }
+            selected.push(match kind.storage() {
+                Storage::Float => select_float(&name),
+                _ => kind.select(&name),
+            });
+            if kind.storage() == Storage::Timestamp {
+                let (at, name) = (outputs.len(), Some(name));
+                details.push(DetailedColumn { at, name, detail: Detail::UnixTime });
+            }
+            outputs.push(number);
         }
+        selected.extend(details.iter().filter_map(|it| Some(it.detail.select(it.name.as_ref()?))));
         sql.extend(text);
         if !outputs.is_empty() {
             sql.extend(format!("; SELECT {}", selected.join(",")).bytes());
@@ -155,6 +176,7 @@ impl BodyPlan {
         (outputs.is_empty() || !self.returns_rows).then_some(Pushdown {
             block,
             outputs,
+            details,
             needs_commit,
             ticket: None,
         })
