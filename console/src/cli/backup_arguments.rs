@@ -276,7 +276,7 @@ pub struct RestoreStartArguments {
     /// Restore that table under this name in its database, without foreign keys and triggers
     #[arg(long = "as", env = "SHARDLINE_AS", value_name = "TABLE")]
     pub rename: Option<String>,
-    /// Overwrite databases that already have tables; their contents are lost
+    /// Overwrite databases that have tables or stored programs; their contents are lost
     #[arg(long, env = "SHARDLINE_OVERWRITE", value_parser = BoolishValueParser::new())]
     pub overwrite: bool,
     /// Also restore the accounts, console users, rules and settings that do not exist yet

@@ -37,7 +37,7 @@ pub struct RestoreRequest {
     pub backup: String,
     /// Directory or `s3://BUCKET/PREFIX` of a backup that is not in this cluster's catalog.
     pub from: Option<String>,
-    /// Replace databases that already have tables.
+    /// Replace databases that have tables or stored programs.
     pub overwrite: bool,
     /// This cluster's name, required to confirm `overwrite`.
     pub confirm: Option<String>,
@@ -75,7 +75,8 @@ pub struct RestorePlan {
     pub shards: Vec<String>,
     /// Databases to restore; none if only some tables are.
     pub databases: Vec<String>,
-    /// Databases that already have tables; replacing them requires `overwrite`.
+    /// Databases that have tables; replacing them requires `overwrite`. With that, also those
+    /// that have only stored programs.
     pub occupied: Vec<String>,
     /// Databases left by an incomplete restore; they are re-created.
     pub leftover: Vec<String>,
