@@ -9,6 +9,7 @@ mod direct_writes;
 mod orphans;
 mod reader;
 mod statement;
+mod unlogged;
 
 use crate::{
     error::{ImportError, Result},
@@ -20,7 +21,7 @@ use crate::{
     tracker::Tracker,
     writer::{self, Destination},
 };
-use batch::{Batch, RowChange};
+use batch::Batch;
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
@@ -233,17 +234,23 @@ impl Link {
             batch.tables.insert(name.clone());
             self.follower.changed.insert(name);
         }
-        tracker.job.checkpoint.is_suspect |= rows.iter().any(RowChange::lacks_generated_values);
-        rows.into_iter().for_each(|row| batch.add(row));
+        if !rows.is_empty() {
+            batch.add_transaction(rows, at);
+        }
         Ok(None)
     }
 
     async fn commit(
         &mut self,
-        batch: Batch,
+        mut batch: Batch,
         reached: Option<Position>,
         tracker: &mut Tracker,
     ) -> Result<()> {
+        if let Some((mut changes, at)) = batch.deferred.take() {
+            let is_exact = Box::pin(self.read_unlogged(&mut changes, &at)).await?;
+            tracker.job.checkpoint.is_suspect |= !is_exact;
+            changes.into_iter().for_each(|it| batch.add(it));
+        }
         if tracker.job.state == State::CatchingUp {
             // The target is not consistent yet, so a batch need not be atomic.
             let writers = match &mut self.follower.writers {
@@ -269,6 +276,7 @@ impl Link {
                 return self.target.run("ROLLBACK").await.and(Err(error));
             }
             self.target.commit().await?;
+            tracker.job.checkpoint.is_suspect |= std::mem::take(&mut self.target.has_guessed_zone);
         }
         reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
         Ok(())

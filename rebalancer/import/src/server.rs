@@ -53,6 +53,8 @@ pub(crate) struct Server {
     pub(crate) connection: Connection,
     direct: Endpoint,
     pub(crate) zones: Option<ZoneSearch>,
+    /// Whether it wrote a row for whose generated values it found no time zone.
+    pub(crate) has_guessed_zone: bool,
     name: String,
     pub(crate) side: Side,
 }
@@ -168,6 +170,7 @@ impl Address {
             connection,
             direct: self.direct.clone(),
             zones: None,
+            has_guessed_zone: false,
             name: self.name.clone(),
             side: self.side,
         };

@@ -18,7 +18,7 @@ use shardline_replicate::{
     key::{Key, KeyColumns},
 };
 
-/// Stands for a stored generated value that the binlog omits.
+/// Stands for a stored generated value that the binlog omits. Any value in parentheses is not from it.
 pub(crate) const UNLOGGED: &[u8] = b"(NULL)";
 
 /// A table's columns and keys. Positions refer to `columns`.
@@ -197,6 +197,18 @@ impl Shape {
             }
         }
         Some(row)
+    }
+
+    /// Gives a logged row the generated values of `current`, which may be a later version of it.
+    pub(crate) fn with_generated_of(&self, logged: &RowText, current: &RowText) -> RowText {
+        let mut row = RowText::default();
+        for at in 0..self.written {
+            row.push(|out| out.extend_from_slice(logged.value(at)));
+        }
+        for at in self.written..self.columns.len() {
+            row.push(|out| out.extend([b"(", current.value(at), b")"].concat()));
+        }
+        row
     }
 
     /// Appends the literal of a logged value; `None` if it does not match the column's type.

@@ -46,9 +46,10 @@ impl Server {
         let zones = self.find_zones(schema, &mut probes).await?;
         let mut lists = BTreeMap::new();
         for ((mut row, probe), zone) in rows.into_iter().zip(&probes).zip(zones) {
-            // The follower has the table verified and repaired after such a row.
-            let Some(zone) = zone.or_else(|| row.contains(&UNLOGGED).then(|| UTC.to_owned()))
-            else {
+            // Values that are not from the binlog may be those of a later version of the row.
+            let is_logged = !row[shape.written..].iter().any(|it| it.starts_with(b"("));
+            self.has_guessed_zone |= zone.is_none() && !is_logged && !row.contains(&UNLOGGED);
+            let Some(zone) = zone.or_else(|| (!is_logged).then(|| UTC.to_owned())) else {
                 let key: Vec<_> = shape
                     .key
                     .iter()

@@ -137,6 +137,53 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn stored_days_survive_a_cutover_and_a_rollback_under_updates() -> Result<()> {
+        const ZONE: &str = "SET time_zone = '+03:00'";
+        let source = Source::start("d").await?;
+        let rows = Vec::from_iter((0..100).map(|id| format!("({id}, '2020-01-01 01:00', 0)")));
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED, n INT)",
+            ZONE,
+            &format!("INSERT INTO d.t (id, ts, n) VALUES {}", rows.join(",")),
+        ];
+        source.run(&setup).await?;
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let import = ImportCommand::of(&cluster);
+        import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &[ZONE]).await?;
+        let (is_done, mut updates) = (std::cell::Cell::new(false), 0_u32);
+        let switches = async {
+            let switched = async {
+                import.ends_with(0, "cutover 1 --yes --old-server unchanged").await?;
+                import.ends_with(0, "rollback 1 --yes").await
+            };
+            let switched = switched.await;
+            is_done.set(true);
+            switched
+        };
+        let writes = async {
+            while !is_done.get() && updates < 100_000 {
+                client
+                    .query_drop(format!("UPDATE d.t SET n = n + 1 WHERE id = {}", updates % 100))
+                    .await?;
+                updates += 1;
+            }
+            ensure!(is_done.get(), "the switches did not end");
+            Ok(())
+        };
+        let (switched, written) = tokio::join!(switches, writes);
+        switched.and(written)?;
+
+        let read = "SELECT day, SUM(n) FROM d.t GROUP BY day";
+        let found = sql::rows(&mut source.server.connect().await?, read).await?;
+        ensure!(found == [["2020-01-01", &updates.to_string()]], "{updates}: {found:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_difference_between_shards_stops_the_cutover() -> Result<()> {
         let source = Source::start("d").await?;
         let setup = [

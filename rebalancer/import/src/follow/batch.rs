@@ -5,7 +5,7 @@
 
 use super::orphans::Orphans;
 use crate::{
-    job::Name,
+    job::{Name, Position},
     row_text::RowText,
     shape::{Shape, UNLOGGED},
     writer::{Destination, RowLists, Step},
@@ -45,15 +45,30 @@ pub(super) struct Batch {
     cascades: Vec<(Tables, Vec<Step>)>,
     open: Tables,
     orphans: Orphans,
+    /// The last changes, from the first one that lacks generated values, and the position of their
+    /// last transaction. They are added once those are read.
+    pub(super) deferred: Option<(Vec<RowChange>, Position)>,
     pub(super) tables: BTreeSet<Name>,
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }
 
 impl Batch {
+    /// Adds or defers the changes of the transaction at `at`.
+    pub(super) fn add_transaction(&mut self, changes: Vec<RowChange>, at: &Position) {
+        self.rows += changes.len();
+        self.bytes +=
+            changes.iter().flat_map(|it| &it.after).map(|it| it.text().len()).sum::<usize>();
+        if self.deferred.is_some() || changes.iter().any(RowChange::lacks_generated_values) {
+            let mut deferred = self.deferred.take().map(|it| it.0).unwrap_or_default();
+            deferred.extend(changes);
+            self.deferred = Some((deferred, at.clone()));
+        } else {
+            changes.into_iter().for_each(|it| self.add(it));
+        }
+    }
+
     pub(super) fn add(&mut self, RowChange { shape, before, after, cascades }: RowChange) {
-        self.rows += 1;
-        self.bytes += after.as_ref().map_or(0, |row| row.text().len());
         let old = before.as_ref().map(|row| row.key(&shape.identity));
         if after.as_ref().is_some_and(|row| self.orphans.may_include(&shape, row)) {
             self.close(None);
