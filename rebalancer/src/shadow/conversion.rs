@@ -21,6 +21,8 @@ pub(super) const STAGE: &str = "_shardline.shadow_stage";
 /// The modes under which every stored value can be written again.
 const LENIENT: &str = "ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO";
 const PAD_CHAR: &str = "PAD_CHAR_TO_FULL_LENGTH";
+/// A server applies this mode when it opens a table, so all statements of a copy have it.
+pub(super) const SIGNED_SUBTRACTION: &str = "NO_UNSIGNED_SUBTRACTION";
 const UTC: &str = "'+00:00'";
 
 fn reads_clock(target: &TableSchema, mapping: &RowMapping) -> bool {
@@ -182,7 +184,8 @@ impl Conversion {
     }
 
     fn settings(&self, keeps: impl Fn(&str) -> bool, added: &str, zone: &str) -> String {
-        let modes = self.mode.split(',').filter(|mode| !mode.is_empty() && keeps(mode));
+        let modes = self.mode.split(',').filter(|mode| !mode.is_empty());
+        let modes = modes.filter(|mode| keeps(mode) || *mode == SIGNED_SUBTRACTION);
         let modes = modes.chain([added]).collect::<Vec<_>>().join(",");
         format!("SET sql_mode = {}, time_zone = {zone}", quote_string(&modes))
     }

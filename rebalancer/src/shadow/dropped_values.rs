@@ -6,14 +6,16 @@ use super::{ShadowJob, ShardLink};
 use crate::{MoveError, session::Session, table::key_columns};
 use shardline_codec::{
     ColumnCodec, Row,
+    definition::TableSchema,
     generated::{UTC, set_time_zone},
 };
 use shardline_model::{
-    shadow::RowMapping,
-    sql::{quote_identifier, quote_qualified},
+    shadow::{IdentityColumn, RowMapping},
+    sql::{quote_identifier, quote_qualified, quote_string},
     swap::INTERNAL_DATABASE,
 };
 use shardline_replicate::key::{Key, KeyColumns};
+use shardline_syntax::ddl::ShownTable;
 
 const WHAT: &str = "keeping the values of dropped columns";
 /// Rows per exchange. Few, because values may be large.
@@ -25,12 +27,46 @@ const DEPARTED: u8 = 2;
 
 /// The quoted name of the job's table of values.
 pub(super) fn table(job: &ShadowJob) -> String {
-    quote_qualified(INTERNAL_DATABASE, &format!("{}_dropped", job.shadow.prefix))
+    quote_qualified(INTERNAL_DATABASE, &table_name(job))
+}
+
+fn table_name(job: &ShadowJob) -> String {
+    format!("{}_dropped", job.shadow.prefix)
+}
+
+/// Returns the old primary key if the new one only extends it, so that an update of an added key
+/// column keeps the row's values. A table that exists keeps its key.
+async fn choose_key(
+    session: &mut Session,
+    job: &ShadowJob,
+    old: &TableSchema,
+    new_key: Vec<IdentityColumn>,
+) -> Result<Vec<IdentityColumn>, MoveError> {
+    let old_key = ShownTable::parse(&old.create).keys().into_iter().find(|it| it.name == "PRIMARY");
+    let old_key = old_key.map(|it| it.parts).unwrap_or_default();
+    let is_old = |it: &&IdentityColumn| {
+        old_key.iter().any(|(name, _)| name.to_lowercase() == it.target.to_lowercase())
+    };
+    let shared = Vec::from_iter(new_key.iter().filter(is_old).cloned());
+    if shared.is_empty() || shared.len() != old_key.len() || shared.len() == new_key.len() {
+        return Ok(new_key);
+    }
+
+    let has_longer_key = format!(
+        "SELECT 1 FROM information_schema.columns WHERE table_schema = {} AND table_name = {} \
+         AND column_name = 'key {}'",
+        quote_string(INTERNAL_DATABASE),
+        quote_string(&table_name(job)),
+        shared.len()
+    );
+    Ok(if session.one(WHAT, &has_longer_key).await?.rows.is_empty() { shared } else { new_key })
 }
 
 /// That table on one shard. It has the columns `key N`, `value N` and `row state`.
 pub(super) struct DroppedValues {
     pub(super) table: String,
+    /// The columns of its key.
+    pub(super) identity: Vec<IdentityColumn>,
     key: KeyColumns,
     values: Vec<ColumnCodec>,
     /// The old table, and its columns in the same order.
@@ -39,7 +75,8 @@ pub(super) struct DroppedValues {
 }
 
 impl DroppedValues {
-    /// Creates the table if `mapping` needs it. The first `key_length` identity columns are its key.
+    /// Creates the table if `mapping` needs it. The first `key_length` identity columns are the new
+    /// primary key.
     pub(super) async fn open(
         session: &mut Session,
         job: &ShadowJob,
@@ -54,13 +91,16 @@ impl DroppedValues {
         let find = |name: &String| {
             old.columns.iter().find(|it| it.name.to_lowercase() == name.to_lowercase())
         };
-        let keys = mapping.identity.iter().take(key_length).filter_map(|it| find(&it.target));
+        let new_key = Vec::from_iter(mapping.identity.iter().take(key_length).cloned());
+        let identity = choose_key(session, job, &old, new_key).await?;
+        let keys = identity.iter().filter_map(|it| find(&it.target));
         let keys: Vec<_> = keys.enumerate().map(|(at, it)| (format!("key {at}"), it)).collect();
         let values = mapping.kept.iter().filter_map(find);
         let values: Vec<_> =
             values.enumerate().map(|(at, it)| (format!("value {at}"), it)).collect();
         let dropped = Self {
             table: table(job),
+            identity,
             key: keys.iter().map(|(name, it)| (name.clone(), it.codec.clone())).collect(),
             values: values.iter().map(|(_, it)| it.codec.clone()).collect(),
             old: old.qualified(),
@@ -162,8 +202,12 @@ impl ShardLink {
                 session.one(WHAT, "COMMIT").await?;
                 let source = &replay.sql.source;
                 let identity = key_columns(&source.definition, &source.shard_key);
-                let (columns, arrived) =
-                    (identity.selected().join(", "), source.rows.key.any_of(&keys(rows)));
+                let columns = identity.selected().join(", ");
+                let places = Vec::from_iter(dropped.identity.iter().filter_map(|key| {
+                    let mut columns = source.definition.columns.iter();
+                    columns.position(|it| it.name.to_lowercase() == key.source.to_lowercase())
+                }));
+                let arrived = key_columns(&source.definition, &places).any_of(&keys(rows));
                 let sql = format!("SELECT {columns} FROM {} WHERE {arrived}", source.sql_name);
                 let arrived = session.one(WHAT, &sql).await?.rows;
                 replay.pending.extend(arrived.iter().map(|row| identity.of_row(row)));

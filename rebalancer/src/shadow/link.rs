@@ -4,7 +4,7 @@
 
 use super::{
     ShadowJob,
-    conversion::Conversion,
+    conversion::{Conversion, SIGNED_SUBTRACTION},
     dropped_values::{self, DroppedValues},
     replay::{self, CHUNK_ROWS, Replay, SIDE},
     sql::CopySql,
@@ -45,6 +45,7 @@ use std::{
 const WHAT: &str = "preparing the shadow table";
 /// Lets replicas, too, create a table that fails the strict checks. The dry run has made them.
 const LENIENT: &str = "/*M! SET STATEMENT innodb_strict_mode = 0 FOR */ ";
+const REVERT_MODE: &str = "STRICT_ALL_TABLES,ALLOW_INVALID_DATES";
 /// How long a step copies before the driver looks at the catalog again.
 const SLICE: Duration = Duration::from_millis(300);
 /// The same at full speed. The shards wait for each other after a step.
@@ -227,11 +228,7 @@ impl ShardLink {
             self.meter.rows_estimated.store(rows as u64, Ordering::Relaxed);
         }
         let row_bytes = (copy::row_bytes(&mut session, &source).await? as u64).max(16);
-        let mode = match direction {
-            Direction::Forward => &job.shadow.sql_mode,
-            Direction::Reverse => "STRICT_ALL_TABLES,ALLOW_INVALID_DATES",
-        };
-        let conversion = read_conversion(&mut session, &job, &names, mapping, mode).await?;
+        let conversion = read_conversion(&mut session, &job, &names, mapping, direction).await?;
         session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         if direction == Direction::Forward
@@ -241,7 +238,9 @@ impl ShardLink {
             check_expression_indexes(&mut session, &names).await?;
         }
         let target = job.versions(direction).0;
-        if job.settings.variables.iter().any(|(name, _)| affects_expressions(name)) {
+        if job.settings.variables.iter().any(|(name, _)| affects_expressions(name))
+            || job.shadow.sql_mode.contains(SIGNED_SUBTRACTION)
+        {
             // A server may take these settings from the session that opened the table.
             session.one(WHAT, &format!("FLUSH LOCAL TABLES {target}")).await?;
         }
@@ -321,8 +320,9 @@ impl ShardLink {
                 }
                 let old = read_table(&mut session, &names[0], Vec::new()).await?;
                 let new = read_table(&mut session, &names[1], Vec::new()).await?;
-                let (mapping, mode) = (&job.shadow.forward, &job.shadow.sql_mode);
-                let forward = read_conversion(&mut session, job, &names, mapping, mode).await?;
+                let mapping = &job.shadow.forward;
+                let forward =
+                    read_conversion(&mut session, job, &names, mapping, Direction::Forward).await?;
                 let added = match replay.direction {
                     Direction::Forward => added_columns(&mut session, &names[1], mapping).await?,
                     Direction::Reverse => Vec::new(),
@@ -423,22 +423,29 @@ async fn read_table(
     Table::read(session, SIDE, 0, &spec).await
 }
 
-/// Reads how `mapping` converts values from the first table to the second, under `mode`.
+/// Reads how `mapping` converts values from the first table to the second.
 async fn read_conversion(
     session: &mut Session,
     job: &ShadowJob,
     names: &[(String, String); 2],
     mapping: &RowMapping,
-    mode: &str,
+    direction: Direction,
 ) -> Result<Conversion, MoveError> {
+    let mode = match direction {
+        Direction::Forward => job.shadow.sql_mode.clone(),
+        Direction::Reverse if job.shadow.sql_mode.contains(SIGNED_SUBTRACTION) => {
+            format!("{REVERT_MODE},{SIGNED_SUBTRACTION}")
+        }
+        Direction::Reverse => REVERT_MODE.to_owned(),
+    };
     let source = session.read_table(&names[0].0, &names[0].1).await?;
     let target = session.read_table(&names[1].0, &names[1].1).await?;
-    let mut conversion = Conversion::new(&source, &target, mapping, mode, &job.settings)
+    let mut conversion = Conversion::new(&source, &target, mapping, &mode, &job.settings)
         .ok_or_else(|| MoveError::Row {
             table: job.sql_name(),
             reason: "a column is missing on this shard; cancel the job".to_owned(),
         })?;
-    if session.family() == Family::Mysql {
+    if session.family() == Family::Mysql && direction == Direction::Forward {
         conversion.keep_nulls_if_in_place();
     }
     Ok(conversion)

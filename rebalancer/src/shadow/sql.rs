@@ -44,10 +44,15 @@ fn list(items: impl Iterator<Item = String>) -> String {
 pub(super) fn is_copy(column: &IdentityColumn, left: &str, right: &str) -> String {
     let Some(collation) = &column.collation else { return format!("{left} = {right}") };
     let charset = collation.split('_').next().unwrap_or_default();
-    let right = format!("CONVERT({right} USING {charset})");
-    // The target's collation may equate values that are distinct keys of the source.
+    let converted = format!("CONVERT({right} USING {charset})");
+    let unicode = |value: &str| format!("CAST(CONVERT({value} USING utf8mb4) AS BINARY)");
+    // The target's collation may equate values that are distinct keys of the source, and a character
+    // that its character set lacks becomes a question mark.
     format!(
-        "{left} = {right} COLLATE {collation} AND CAST({left} AS BINARY) = CAST({right} AS BINARY)"
+        "{left} = {converted} COLLATE {collation} AND CAST({left} AS BINARY) = CAST({converted} AS BINARY) \
+         AND (LOCATE('?', {copy}) = 0 OR {copy} = {})",
+        unicode(right),
+        copy = unicode(left)
     )
 }
 
@@ -95,10 +100,10 @@ impl CopySql {
 
     /// Inserts rows with the values of [`RowMapping::kept`] that their earlier copies had.
     fn insert_keeping(&self, conversion: &Conversion, condition: &str) -> Vec<String> {
-        let Some(DroppedValues { table, .. }) = &self.dropped else {
+        let Some(DroppedValues { table, identity, .. }) = &self.dropped else {
             return vec![self.insert(conversion, condition)];
         };
-        let same = self.primary().iter().enumerate().map(|(at, key)| {
+        let same = identity.iter().enumerate().map(|(at, key)| {
             is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
         });
         let same = same.collect::<Vec<_>>().join(" AND ");

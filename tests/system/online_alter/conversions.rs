@@ -353,6 +353,62 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_revert_finds_dropped_values_after_a_change_of_the_key() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut proxy = cluster.connect().await?;
+        sql::run(&mut proxy, &["SET NAMES utf8mb4", "CREATE DATABASE d", "USE d"]).await?;
+        let extended = ["INSERT INTO t VALUES ('é', 3)", "DELETE FROM t WHERE n = 3"];
+        let converted = ["INSERT INTO t VALUES ('漢', 3)", "DELETE FROM t WHERE n = 3"];
+        let recoded = "MODIFY id VARCHAR(3) CHARSET utf8mb4 COLLATE utf8mb4_bin";
+        for (placement, change, writes) in [
+            ("SHARD BY HASH (id)", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, n)", extended),
+            ("SHARD BY HASH (id)", "DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)", extended),
+            ("", recoded, converted),
+        ] {
+            let create = format!(
+                "CREATE TABLE t (id VARCHAR(3) CHARSET latin1 PRIMARY KEY, n INT NOT NULL, x INT) {placement}"
+            );
+            sql::run(&mut proxy, &[&create, "INSERT INTO t VALUES ('?', 1, 5), ('é', 2, 6)"])
+                .await?;
+            let job = start(&mut proxy, &format!("ALTER TABLE t {change}, DROP x ASYNC")).await?;
+            reach(&mut proxy, &job, "watching").await?;
+
+            sql::run(&mut proxy, &writes).await?;
+            sql::run(&mut proxy, &["UPDATE t SET n = n + 10"]).await?;
+            steer(&mut proxy, "rollback", &job).await?;
+            reach(&mut proxy, &job, "rolled back").await?;
+            let rows = sql::rows(&mut proxy, "SELECT * FROM t ORDER BY n").await?;
+            ensure!(rows == [["?", "11", "5"], ["é", "12", "6"]], "{change}: {rows:?}");
+            sql::run(&mut proxy, &["DROP TABLE t"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_revert_names_the_row_with_a_null() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, v INT NOT NULL", "VALUES (1, 1)").await?;
+        let job = start(&mut pair.proxy, "ALTER TABLE t MODIFY v INT NULL ASYNC").await?;
+        reach(&mut pair.proxy, &job, "watching").await?;
+        sql::run(&mut pair.proxy, &["INSERT INTO t VALUES (7, NULL)"]).await?;
+        steer(&mut pair.proxy, "rollback", &job).await?;
+        let outcome = pair.job(&job, &["rolled back", "failed"]).await?;
+        ensure!(outcome.contains("column 'v' in row id=7"), "{outcome}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_column_subtracts_in_the_mode_of_the_session() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, n INT UNSIGNED", "VALUES (1, 0)").await?;
+        let difference =
+            pair.compare("NO_UNSIGNED_SUBTRACTION", "ADD v BIGINT AS (n - 1) STORED").await?;
+        ensure!(difference.is_none(), "{difference:?}");
+        ensure!(sql::value(&mut pair.proxy, "SELECT v FROM t").await? == "-1");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn new_columns_follow_the_locale_of_the_session() -> Result<()> {
         let mut pair = Pair::start().await?;
         pair.fill("id INT PRIMARY KEY, day DATE", "VALUES (1, '2020-03-01')").await?;
