@@ -202,9 +202,13 @@ impl RestoredState {
             format!("a constraint or index depends on the session; before you admit clients, run with the application's time zone and SQL mode: {sql}")
         });
         let others = self.leftovers.omitted.iter().map(|(object, error)| object.warning(error));
+        let recomputed = self.leftovers.recomputed.iter().map(|table| {
+            format!("the stored generated columns of {table} depend on the time zone, and MariaDB computed those of rows written since the last dump in its default zone; if the application uses another, update those rows in it")
+        });
         options
             .into_iter()
             .chain(others)
+            .chain(recomputed)
             .chain(self.blocked.iter().cloned())
             .chain(lifted)
             .collect()

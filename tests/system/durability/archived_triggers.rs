@@ -20,7 +20,12 @@ async fn recovered_triggers_fire_and_keep_their_text() -> Result<()> {
     ensure!(up::run_shardline(set).await?.status.success());
     wait_until_archived(&archive).await?;
     let logged = "CREATE TRIGGER d.logged BEFORE INSERT ON d.t FOR EACH ROW SET NEW.n = NEW.n * 10";
-    sql::run(&mut client, &[logged]).await?;
+    sql::run(&mut client, &[logged, "CREATE DATABASE gone"]).await?;
+    // A statement is logged with a default database that no longer exists.
+    let mut homeless = cluster.connect_shard("s1").await?;
+    sql::run(&mut homeless, &["USE d", "CREATE VIEW v AS SELECT 1", "USE gone"]).await?;
+    sql::run(&mut client, &["DROP DATABASE gone"]).await?;
+    sql::run(&mut homeless, &["DROP TABLE IF EXISTS t", "DROP VIEW d.v"]).await?;
     wait_until_archived(&archive).await?;
     // The archive ends with a transaction that has only a savepoint.
     let mut shard = cluster.connect_shard("s1").await?;
@@ -33,6 +38,8 @@ async fn recovered_triggers_fire_and_keep_their_text() -> Result<()> {
     let mut restored = recovered.connect().await?;
     sql::run(&mut restored, &["INSERT INTO d.t VALUES (1, 1)"]).await?;
     ensure!(sql::value(&mut restored, "SELECT n FROM d.t").await? == "20");
+    let mut server = recovered.connect_shard("s1").await?;
+    ensure!(sql::rows(&mut server, "SHOW DATABASES LIKE 'gone'").await?.is_empty());
     let query = "SELECT action_statement FROM information_schema.triggers \
                  WHERE trigger_schema = 'd' ORDER BY action_order";
     let bodies = sql::rows(&mut recovered.connect_shard("s1").await?, query).await?;

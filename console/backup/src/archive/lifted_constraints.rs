@@ -8,11 +8,14 @@ use crate::{
 };
 use shardline_admin::error::OperationError;
 use shardline_binlog::{literal, undo::Generated};
-use shardline_codec::{definition::TableSchema, virtual_index::zone_dependent_indexes};
+use shardline_codec::{
+    definition::TableSchema, generated::depends_on_time_zone, virtual_index::zone_dependent_indexes,
+};
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     change::Change,
     sql::quote_identifier,
+    swap::INTERNAL_DATABASE,
 };
 use shardline_mysql::account::Account;
 use shardline_policy::{RULES, RuleAction, StatementRule};
@@ -275,6 +278,23 @@ pub(super) fn review_indexes(
             }
         }
         Ok(affected)
+    })
+}
+
+/// Returns the tables with stored columns that depend on the time zone, if this MariaDB server computes
+/// them again in a replay. 10.11 takes them from the binary log. Blocks the thread.
+pub(super) fn find_recomputed(
+    address: &ServerAddress,
+    account: &Account,
+) -> Result<Vec<String>, OperationError> {
+    const WITH_STORED: &str = "SELECT DISTINCT BINARY table_schema, BINARY table_name \
+         FROM information_schema.columns WHERE extra LIKE '%STORED%' AND @@version NOT LIKE '10.%'";
+    block_on(async {
+        let tables =
+            read_tables(&mut unlogged_session(address, account).await?, WITH_STORED).await?;
+        let affected =
+            tables.iter().filter(|it| it.database != INTERNAL_DATABASE && depends_on_time_zone(it));
+        Ok(affected.map(TableSchema::qualified).collect())
     })
 }
 

@@ -215,7 +215,8 @@ impl RecoveryPlan {
             server.run(&settings).await?;
         }
         let mut all = Leftovers::default();
-        for Leftovers { lifted, omitted } in loaded {
+        for Leftovers { lifted, omitted, recomputed } in loaded {
+            all.recomputed.extend(recomputed);
             all.lifted.extend(lifted);
             all.omitted.extend(omitted);
         }

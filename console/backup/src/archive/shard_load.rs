@@ -5,7 +5,9 @@ use super::{
     directory::ArchiveDir,
     dump_script::DumpScript,
     large_statements::split,
-    lifted_constraints::{Lifted, PendingDdl, discard_load, lift, locate, review_indexes},
+    lifted_constraints::{
+        Lifted, PendingDdl, discard_load, find_recomputed, lift, locate, review_indexes,
+    },
     log_file::{files_after, start},
     omitted_objects::{ObjectName, OmittedObjects, PARSE_ERROR},
     record::{BaseDump, DumpFormat},
@@ -36,6 +38,8 @@ const LIFTED_MAX: usize = 1_000;
 const STATEMENT_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// How much of a failed DDL statement an error shows, in characters.
 const SHOWN_MAX: usize = 120;
+/// ER_BAD_DB_ERROR.
+const UNKNOWN_DATABASE: u16 = 1049;
 /// The binary log does not record that a session had lifted these checks.
 const UNLOGGED_SETTINGS: &str =
     "SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */";
@@ -51,6 +55,8 @@ pub struct Leftovers {
     pub lifted: BTreeSet<PendingDdl>,
     /// The views and stored programs that are missing, each with the server's error.
     pub omitted: BTreeMap<ObjectName, String>,
+    /// The tables whose stored generated columns a replay may have computed in another time zone.
+    pub recomputed: BTreeSet<String>,
 }
 
 pub(super) struct ShardLoad {
@@ -96,7 +102,15 @@ impl ShardLoad {
                 tracing::error!(%error, "cannot check the indexes on virtual columns; create them again")
             }
         }
+        let mut recomputed = BTreeSet::new();
+        if self.kit.dialect == Dialect::Mariadb && !route.stretches.is_empty() {
+            match find_recomputed(&self.address, &self.account) {
+                Ok(tables) => recomputed.extend(tables),
+                Err(error) => tracing::error!(%error, "cannot check the stored generated columns"),
+            }
+        }
         Ok(Leftovers {
+            recomputed,
             lifted: pending.into_iter().collect(),
             omitted: std::mem::take(&mut omitted.reasons),
         })
@@ -183,9 +197,13 @@ impl ShardLoad {
         let unreadable = |error: io::Error| self.kit.tool(Tool::Binlog).failed(&error.to_string());
         block_on(async {
             let mut server = self.connect(UNLOGGED_SETTINGS).await?;
+            let mut other = self.connect("SET sql_log_bin = 0, wait_timeout = 2147483").await?;
             while let Some(statement) = script.next_statement().map_err(unreadable)? {
                 for sql in replay_script::adapt(statement) {
-                    let ran = run(&mut server, &sql, omitted, true).await;
+                    let ran = match sql.strip_prefix(b"use ") {
+                        Some(name) => use_database(&mut server, &mut other, name).await,
+                        None => run(&mut server, &sql, omitted, true).await,
+                    };
                     ran.map_err(|error| self.failed(&error, &sql))?;
                 }
             }
@@ -193,6 +211,7 @@ impl ShardLoad {
                 server.one(CONSUME_LAST_GTID).await.map_err(|error| self.failed(&error, b""))?;
             }
             server.quit();
+            other.quit();
             Ok(())
         })
     }
@@ -281,6 +300,27 @@ impl ShardLoad {
         drop(std::fs::remove_file(&said));
         Ok(())
     }
+}
+
+/// Selects the default database of logged statements. Another session may have dropped it before
+/// them, and their unqualified names must not resolve in the previous one then. `other` tries first,
+/// because MySQL gives up the pending GTID after an error.
+async fn use_database(
+    server: &mut Connection,
+    other: &mut Connection,
+    quoted_name: &[u8],
+) -> Result<(), Error> {
+    let statement = |verb: &str| [verb.as_bytes(), quoted_name].concat();
+    let is_missing = matches!(other.run(&statement("USE ")).await,
+        Err(Error::Refused(error)) if error.code == UNKNOWN_DATABASE);
+    if is_missing {
+        other.run(&statement("CREATE DATABASE ")).await?;
+    }
+    server.run(&statement("use ")).await?;
+    if is_missing {
+        other.run(&statement("DROP DATABASE ")).await?;
+    }
+    Ok(())
 }
 
 /// Runs a statement, or omits its object. Unless the statement `is_exact`, a syntax error may be the reader's.
