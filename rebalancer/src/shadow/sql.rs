@@ -40,20 +40,28 @@ fn list(items: impl Iterator<Item = String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }
 
+/// Builds the condition that the target takes its value `left` and the source value `right` for one key.
+fn is_same_key(column: &IdentityColumn, left: &str, right: &str) -> String {
+    let Some(collation) = &column.collation else { return format!("{left} = {right}") };
+    let converted = convert(right, collation);
+    // A character that the target's character set lacks becomes a question mark.
+    let marks = |value: &str| {
+        let text = format!("CAST(CONVERT({value} USING utf8mb4) AS BINARY)");
+        format!("LENGTH({text}) - LENGTH(REPLACE({text}, '?', ''))")
+    };
+    format!("{left} = {converted} COLLATE {collation} AND {} = {}", marks(&converted), marks(right))
+}
+
 /// Builds the condition that the target value `left` is the copy of the source value `right`.
 pub(super) fn is_copy(column: &IdentityColumn, left: &str, right: &str) -> String {
-    let Some(collation) = &column.collation else { return format!("{left} = {right}") };
-    let charset = collation.split('_').next().unwrap_or_default();
-    let converted = format!("CONVERT({right} USING {charset})");
-    let unicode = |value: &str| format!("CAST(CONVERT({value} USING utf8mb4) AS BINARY)");
-    // The target's collation may equate values that are distinct keys of the source, and a character
-    // that its character set lacks becomes a question mark.
-    format!(
-        "{left} = {converted} COLLATE {collation} AND CAST({left} AS BINARY) = CAST({converted} AS BINARY) \
-         AND (LOCATE('?', {copy}) = 0 OR {copy} = {})",
-        unicode(right),
-        copy = unicode(left)
-    )
+    let is_same = is_same_key(column, left, right);
+    let Some(collation) = &column.collation else { return is_same };
+    // The target's collation may equate values that are distinct keys of the source.
+    format!("{is_same} AND CAST({left} AS BINARY) = CAST({} AS BINARY)", convert(right, collation))
+}
+
+fn convert(value: &str, collation: &str) -> String {
+    format!("CONVERT({value} USING {})", collation.split('_').next().unwrap_or_default())
 }
 
 impl CopySql {
@@ -104,7 +112,7 @@ impl CopySql {
             return vec![self.insert(conversion, condition)];
         };
         let same = identity.iter().enumerate().map(|(at, key)| {
-            is_copy(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
+            is_same_key(key, &format!("`key {at}`"), &format!("s.{}", quoted(&key.source)))
         });
         let same = same.collect::<Vec<_>>().join(" AND ");
         let kept = self.mapping.kept.iter().enumerate();

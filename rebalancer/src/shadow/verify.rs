@@ -275,7 +275,7 @@ impl Verification {
         let remedy = match direction {
             Direction::Reverse => "finish the job, and alter the table again",
             Direction::Forward if self.forward.preserved.is_empty() => {
-                "cancel the job, and run the statement again"
+                "cancel the job and run the statement again; if this recurs, use LOCK=EXCLUSIVE"
             }
             Direction::Forward => {
                 "if its stored generated columns were computed in another time zone, run the \
