@@ -232,8 +232,10 @@ async fn look(
     Ok(number)
 }
 
+/// ER_BAD_DB_ERROR.
+const UNKNOWN_DATABASE: u16 = 1049;
 /// Error numbers for a missing table or database.
-pub(super) const ABSENT: [u16; 2] = [NO_SUCH_TABLE, 1049];
+pub(super) const ABSENT: [u16; 2] = [NO_SUCH_TABLE, UNKNOWN_DATABASE];
 
 /// Returns the fingerprint that `objects` have if none of them exists.
 pub(super) fn absent(objects: &BTreeSet<SchemaObject>) -> u64 {
@@ -331,10 +333,29 @@ async fn send(
             let _ = state.set_variable(name, SqlLiteral::integer(0));
         }
     }
-    let done = run_on(&mut connection, change, &state, sql).await;
+    let applied = connection.apply(&state).await.map_err(shard_failure);
+    let is_dropped = state.database().is_some()
+        && matches!(&applied, Err(ShardFailure::ServerError(it)) if it.number == UNKNOWN_DATABASE);
+    let done = match applied {
+        Ok(()) => run_on(&mut connection, change, &state, sql).await,
+        Err(failure) => Err(failure),
+    };
     // This thread serves no sessions, so no session may reuse the connection.
     connection.poison();
+    if is_dropped {
+        // Another session has dropped the default database. A statement with qualified names needs none.
+        drop(connection);
+        state.set_database(None);
+        return Box::pin(send(shared, (shard, change), state, sql, way)).await;
+    }
     done
+}
+
+fn shard_failure(error: shardline_backend::BackendError) -> ShardFailure {
+    match BackendFailure::from(error) {
+        BackendFailure::Told(error) => ShardFailure::ServerError(error),
+        BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
+    }
 }
 
 async fn run_on(
@@ -343,11 +364,6 @@ async fn run_on(
     state: &SessionState,
     sql: &[u8],
 ) -> Result<TextResult, ShardFailure> {
-    let failure = |error| match BackendFailure::from(error) {
-        BackendFailure::Told(error) => ShardFailure::ServerError(error),
-        BackendFailure::Lost(reason) => ShardFailure::Lost(reason),
-    };
-    connection.apply(state).await.map_err(failure)?;
     let taken = connection
         .query_rows(attempt_lock::take_sql(change).as_bytes(), TextLimits::default())
         .await;
@@ -357,7 +373,7 @@ async fn run_on(
     } else {
         sql.to_vec()
     };
-    let ok = connection.query_ok(&sql).await.map_err(failure)?;
+    let ok = connection.query_ok(&sql).await.map_err(shard_failure)?;
     if ok.warnings == 0 {
         return Ok(TextResult::default());
     }

@@ -45,6 +45,7 @@ impl Connection {
         let lost = |error: &dyn std::fmt::Display| (shard, ShardFailure::Lost(error.to_string()));
         // The client's limits and transaction settings must not apply.
         let mut own = work.settings.clone();
+        own.database = None;
         own.variables.retain(|(name, _)| name == "time_zone");
         let mut state = settings::state_for_undo(&own);
         let utc = (zone == Zone::Utc).then_some(("time_zone", "'+00:00'"));
