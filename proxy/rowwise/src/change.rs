@@ -422,7 +422,13 @@ impl<H: Host> Run<'_, H> {
             return Err(SqlError::not_supported(reason, "add a primary key").into());
         }
         let condition = info.locate(&[old]);
-        let assigns_key = assignments.iter().any(|(at, _)| info.locator.contains(at));
+        // After a reshard, an index may keep a column that is no longer part of a key.
+        let is_kept = |at: &usize| {
+            let mut kept = self.catalog.global_indexes_of(info.table.id).flat_map(|it| &it.kept);
+            kept.any(|name| info.table.column_index(name) == Some(*at))
+        };
+        let assigns_key =
+            assignments.iter().any(|(at, _)| info.locator.contains(at) || is_kept(at));
         self.check_generated_keys(info, &condition, assigns_key || self.ignores).await?;
         let sql = update_sql(info, form, &assignments, &(condition + info.limit()));
         let written = self.host.write(&sql).await;

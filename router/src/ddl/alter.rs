@@ -102,6 +102,12 @@ fn parse_reshard(
     let mut at = *cursor;
     let sharding = clause::parse(&mut at, &name.database, false)?;
     let background = at.accept("ASYNC");
+    if background && at.accept("UNTIL") {
+        return Err(Refusal::not_supported(
+            "UNTIL READY cannot postpone the cutover of a reshard",
+            "use ASYNC alone, and pause the job or roll it back",
+        ));
+    }
     let is_new = background || !matches_current_sharding(table, &sharding, catalog);
     let alone = at.at_end() && is_new;
     Ok(alone.then(|| DdlKind::Reshard {

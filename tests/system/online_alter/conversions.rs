@@ -359,11 +359,13 @@ mod slow {
         sql::run(&mut proxy, &["SET NAMES utf8mb4", "CREATE DATABASE d", "USE d"]).await?;
         let extended = ["INSERT INTO t VALUES ('é', 3)", "DELETE FROM t WHERE n = 3"];
         let converted = ["INSERT INTO t VALUES ('漢', 3)", "DELETE FROM t WHERE n = 3"];
+        let respelled = ["UPDATE t SET id = 'É' WHERE n = 2", "UPDATE t SET id = '? ' WHERE n = 1"];
         let recoded = "MODIFY id VARCHAR(3) CHARSET utf8mb4 COLLATE utf8mb4_bin";
         for (placement, change, writes) in [
             ("SHARD BY HASH (id)", "DROP PRIMARY KEY, ADD PRIMARY KEY (id, n)", extended),
             ("SHARD BY HASH (id)", "DROP PRIMARY KEY, ADD PRIMARY KEY (n, id)", extended),
             ("", recoded, converted),
+            ("", "MODIFY id VARCHAR(3) CHARSET utf8mb4 COLLATE utf8mb4_general_ci", respelled),
         ] {
             let create = format!(
                 "CREATE TABLE t (id VARCHAR(3) CHARSET latin1 PRIMARY KEY, n INT NOT NULL, x INT) {placement}"
@@ -377,10 +379,73 @@ mod slow {
             sql::run(&mut proxy, &["UPDATE t SET n = n + 10"]).await?;
             steer(&mut proxy, "rollback", &job).await?;
             reach(&mut proxy, &job, "rolled back").await?;
-            let rows = sql::rows(&mut proxy, "SELECT * FROM t ORDER BY n").await?;
+            let read = "SELECT LOWER(TRIM(id)), n, x FROM t ORDER BY n";
+            let rows = sql::rows(&mut proxy, read).await?;
             ensure!(rows == [["?", "11", "5"], ["é", "12", "6"]], "{change}: {rows:?}");
             sql::run(&mut proxy, &["DROP TABLE t"]).await?;
         }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_index_on_a_stored_day_stays_right_after_a_reverted_reshard() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut proxy = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "SET time_zone = '+00:00'",
+            "CREATE TABLE t (id INT PRIMARY KEY, k INT, n INT, ts TIMESTAMP NULL, \
+             day DATE AS (DATE(ts)) STORED, UNIQUE (n, day)) SHARD BY HASH (id)",
+            "INSERT INTO t (id, k, n, ts) VALUES (1, 1, 1, '2020-01-01 23:00')",
+            "ALTER TABLE t SHARD BY HASH (k) ASYNC",
+        ];
+        sql::run(&mut proxy, &setup).await?;
+        let job = sql::value(&mut proxy, "SELECT MAX(id) FROM shardline.jobs").await?;
+        reach(&mut proxy, &job, "watching").await?;
+        steer(&mut proxy, "rollback", &job).await?;
+        reach(&mut proxy, &job, "rolled back").await?;
+        let postponed = proxy.query_drop("ALTER TABLE t SHARD BY HASH (k) ASYNC UNTIL READY").await;
+        ensure!(format!("{postponed:?}").contains("cannot postpone"), "{postponed:?}");
+
+        sql::run(&mut proxy, &["SET time_zone = '+09:00'"]).await?;
+        ensure!(sql::error_of(&mut proxy, "UPDATE t SET k = 2 WHERE id = 1").await? == 1235);
+        sql::run(&mut proxy, &["SET time_zone = '+00:00'", "UPDATE t SET k = 2 WHERE id = 1"])
+            .await?;
+        let duplicate = "INSERT INTO t (id, k, n, ts) VALUES (2, 2, 1, '2020-01-01 12:00')";
+        ensure!(sql::error_of(&mut proxy, duplicate).await? == 1062);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_alter_completes_after_its_default_database_is_dropped() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut reader) = (cluster.connect().await?, cluster.connect().await?);
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE DATABASE gone",
+            "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+            "INSERT INTO d.t VALUES (1), (2), (3)",
+            "USE gone",
+        ];
+        sql::run(&mut client, &setup).await?;
+        sql::run(&mut reader, &["BEGIN", "SELECT * FROM d.t"]).await?;
+
+        let drop_database = async {
+            let mut other = cluster.connect().await?;
+            wait::until("the ALTER has a job", HANG, async || {
+                let jobs = sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?;
+                ensure!(jobs.concat().iter().any(|it| it.contains("ADD c INT")), "{jobs:?}");
+                Ok(())
+            })
+            .await?;
+            sql::run(&mut other, &["DROP DATABASE gone"]).await?;
+            sql::run(&mut reader, &["COMMIT"]).await
+        };
+        let alter = ["ALTER TABLE d.t ADD c INT DEFAULT 7"];
+        let both = async { tokio::try_join!(sql::run(&mut client, &alter), drop_database) };
+        tokio::time::timeout(HANG, both).await??;
+        ensure!(sql::value(&mut reader, "SELECT SUM(c) FROM d.t").await? == "21");
         Ok(())
     }
 
