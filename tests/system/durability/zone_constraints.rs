@@ -27,6 +27,45 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn recovery_keeps_the_days_of_rows_written_during_an_alter() -> Result<()> {
+        use crate::online_alter::{reach, start, steer};
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let folder = Folder::new()?;
+        let archive = folder.path().join("archive");
+        ends_with(
+            &cluster,
+            0,
+            &["backup", "archive", "set", "--to", &archive.display().to_string()],
+        )
+        .await?;
+        wait_until_archived(&archive).await?;
+        let (mut admin, mut writer) = (cluster.connect().await?, cluster.connect().await?);
+        let setup = [
+            ZONE,
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, n INT, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED)",
+            "INSERT INTO d.t (id, ts) VALUES (1, '2020-01-01 01:00'), (2, '2020-01-01 01:00')",
+        ];
+        sql::run(&mut writer, &setup).await?;
+
+        let job = start(&mut admin, "ALTER TABLE d.t MODIFY n BIGINT ASYNC UNTIL READY").await?;
+        reach(&mut admin, &job, "ready").await?;
+        sql::run(&mut writer, &["UPDATE d.t SET n = 1 WHERE id = 2"]).await?;
+        steer(&mut admin, "cutover", &job).await?;
+        reach(&mut admin, &job, "watching").await?;
+        steer(&mut admin, "finish", &job).await?;
+        reach(&mut admin, &job, "finished").await?;
+        wait_until_archived(&archive).await?;
+
+        let recovered =
+            UpCluster::start(&["--archive", &archive.display().to_string()], None).await?;
+        let read = "SELECT id, n, day FROM d.t ORDER BY id";
+        let found = sql::rows(&mut recovered.connect().await?, read).await?;
+        ensure!(found == sql::rows(&mut admin, read).await?, "{found:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn recovery_replays_a_delete_from_another_zone_without_a_primary_key() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
         let (folder, mut client) = (Folder::new()?, cluster.connect().await?);

@@ -57,7 +57,7 @@ pub(crate) async fn start(client: &mut Conn, alter: &str) -> Result<String> {
     Ok(note.chars().filter(char::is_ascii_digit).collect())
 }
 
-async fn steer(client: &mut Conn, verb: &str, job: &str) -> Result<()> {
+pub(crate) async fn steer(client: &mut Conn, verb: &str, job: &str) -> Result<()> {
     sql::rows(client, &format!("CALL shardline.rebalance_{verb}({job})")).await.map(drop)
 }
 

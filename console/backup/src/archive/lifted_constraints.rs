@@ -281,8 +281,8 @@ pub(super) fn review_indexes(
     })
 }
 
-/// Returns the tables with stored columns that depend on the time zone, if this MariaDB server computes
-/// them again in a replay. 10.11 takes them from the binary log. Blocks the thread.
+/// Returns the tables with stored columns that depend on the time zone, if this server computes
+/// them again in a replay. MariaDB 10.11 takes them from the binary log. Blocks the thread.
 pub(super) fn find_recomputed(
     address: &ServerAddress,
     account: &Account,

@@ -103,7 +103,7 @@ impl ShardLoad {
             }
         }
         let mut recomputed = BTreeSet::new();
-        if self.kit.dialect == Dialect::Mariadb && !route.stretches.is_empty() {
+        if !route.stretches.is_empty() {
             match find_recomputed(&self.address, &self.account) {
                 Ok(tables) => recomputed.extend(tables),
                 Err(error) => tracing::error!(%error, "cannot check the stored generated columns"),
