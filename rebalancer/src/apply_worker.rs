@@ -15,6 +15,7 @@ use crate::{
 };
 use shardline_binlog::position::Position;
 use shardline_codec::generated::{UTC, set_time_zone};
+use shardline_model::time_zone_log;
 use shardline_mysql::{account::Endpoint, connection::text};
 use shardline_replicate::apply::Sink;
 use std::time::{Duration, Instant};
@@ -296,6 +297,11 @@ impl ApplyWorker {
             // An earlier attempt may have failed in another zone.
             head.push(set_time_zone(UTC));
         }
+        let logs_time_zone = session.can_log_time_zone
+            && self.tables.iter().any(|table| table.definition.has_expressions());
+        if logs_time_zone {
+            head.push(time_zone_log::CALL.to_owned());
+        }
         let (mut packet, mut guards) = (head.join("; ").into_bytes(), vec![None; head.len()]);
         let mut first = true;
         for statement in statements {
@@ -320,8 +326,12 @@ impl ApplyWorker {
             packet.extend_from_slice(statement.sql());
             guards.push(match statement {
                 Statement::Guard(guard, _) => Some(guard),
-                Statement::Write(_) | Statement::Bulk(..) => None,
+                Statement::Write(_) | Statement::Bulk(..) | Statement::TimeZone(_) => None,
             });
+            if logs_time_zone && matches!(statement, Statement::TimeZone(_)) {
+                packet.extend_from_slice(format!("; {}", time_zone_log::CALL).as_bytes());
+                guards.push(None);
+            }
         }
         if let Some(guard) = self.send(session, &packet, &guards, first, WHAT).await? {
             return Ok(Some(guard));

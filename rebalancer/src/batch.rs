@@ -70,6 +70,8 @@ pub(crate) enum Method {
 pub(crate) enum Statement {
     /// A DELETE or REPLACE.
     Write(Vec<u8>),
+    /// The SET of another time zone.
+    TimeZone(String),
     /// An INSERT or REPLACE with placeholders, their types, and rows of [`crate::parameters`].
     Bulk(String, Vec<ParameterType>, Vec<u8>),
     /// A collision check: any returned row is a conflict.
@@ -97,7 +99,9 @@ impl Statement {
     pub(crate) fn sql(&self) -> &[u8] {
         match self {
             Statement::Write(sql) => sql,
-            Statement::Guard(_, sql) | Statement::Bulk(sql, ..) => sql.as_bytes(),
+            Statement::Guard(_, sql) | Statement::Bulk(sql, ..) | Statement::TimeZone(sql) => {
+                sql.as_bytes()
+            }
         }
     }
 
@@ -105,7 +109,7 @@ impl Statement {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Statement::Bulk(sql, _, rows) => sql.len() + rows.len(),
-            Statement::Write(_) | Statement::Guard(..) => self.sql().len(),
+            Statement::Write(_) | Statement::Guard(..) | Statement::TimeZone(_) => self.sql().len(),
         }
     }
 }
@@ -271,7 +275,7 @@ impl RowGroup {
         // Of two rows whose periods overlap, one has a later change in the binlog.
         let replace = if table.has_period_key { "INSERT IGNORE" } else { "REPLACE" };
         let sql = table.write_sql(if inserts { "INSERT" } else { replace });
-        let set = |zone: &str| Statement::Write(set_time_zone(zone).into_bytes());
+        let set = |zone: &str| Statement::TimeZone(set_time_zone(zone));
         statements.extend(self.zone.as_deref().map(set));
         statements.push(if self.is_bulk {
             let types: Vec<_> = table.written_columns().map(parameter_type).collect();

@@ -72,7 +72,11 @@ async fn purge_chunk(
     range: &KeyRange,
 ) -> Result<u64, MoveError> {
     let delete = format!("DELETE FROM {} WHERE {}", table.sql_name, table.rows.within(range));
-    let packet = format!("BEGIN; {}; {delete}", names.step_purge());
+    let mut statements = vec!["BEGIN".to_owned(), names.step_purge(), delete];
+    if session.can_log_time_zone && table.definition.has_expressions() {
+        statements.insert(2, shardline_model::time_zone_log::CALL.to_owned());
+    }
+    let packet = statements.join("; ");
     let mut turn = LockRetry::default();
     loop {
         match transaction(session, owner, names, &packet).await {
@@ -97,5 +101,5 @@ async fn transaction(
     }
     owner.require_writable().await?;
     session.one(WHAT, "COMMIT").await?;
-    Ok(answers.get(2).map_or(0, |answer| answer.affected))
+    Ok(answers.last().map_or(0, |answer| answer.affected))
 }

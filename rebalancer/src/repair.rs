@@ -44,13 +44,16 @@ impl RowRepair {
         let found = sender.one(WHAT, &format!("SELECT {} {row}", table.select_list())).await?;
         let tuples = zoned_rows::encode(sender, table, &found.rows).await?;
         // The purge row keeps other change streams from replicating this transaction.
-        let packet = format!("BEGIN; {}; {}; DELETE {row}", names.lock_flow(), names.begin_purge());
+        let packet = format!("BEGIN; {}; {}", names.lock_flow(), names.begin_purge());
         let answers = receiver.run(WHAT, packet.as_bytes()).await?;
         if answers.get(1).is_none_or(|flow| flow.rows.is_empty()) {
             return Err(MoveError::NotOwner { id: names.id.clone() });
         }
+        receiver.log_time_zone().await?;
+        receiver.one(WHAT, &format!("DELETE {row}")).await?;
         if let Some(tuple) = tuples.first() {
             receiver.one(WHAT, &set_time_zone(tuple.zone.as_deref().unwrap_or(UTC))).await?;
+            receiver.log_time_zone().await?;
             let insert = [table.write_sql("INSERT").as_bytes(), &tuple.sql].concat();
             match receiver.run(WHAT, &insert).await {
                 Err(MoveError::Refused { error, .. }) if error.code == DUPLICATE => {}

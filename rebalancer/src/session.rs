@@ -7,6 +7,7 @@ use shardline_codec::{
     Query, ReadError, Row,
     definition::{TableSchema, read_table},
 };
+use shardline_model::time_zone_log;
 use shardline_mysql::{
     account::Endpoint,
     connection::{Connection, NextRow, QueryResult},
@@ -35,6 +36,8 @@ pub(crate) const READING: &str = "SET NAMES utf8mb4; \
 pub(crate) struct Session {
     side: Side,
     pub(crate) connection: Connection,
+    /// Whether it writes on a server that has the [`time_zone_log`].
+    pub(crate) can_log_time_zone: bool,
 }
 
 impl Query for Session {
@@ -72,7 +75,7 @@ impl Session {
     ) -> Result<Self, MoveError> {
         let connection = Connection::open(endpoint).await;
         let connection = connection.map_err(|error| MoveError::of(side, SETTINGS, error))?;
-        let mut session = Self { side, connection };
+        let mut session = Self { side, connection, can_log_time_zone: false };
         session.run(SETTINGS, settings.as_bytes()).await?;
         if settings == WRITING {
             session.begin_writing().await?;
@@ -87,7 +90,33 @@ impl Session {
             // Nor need its table pass the strict checks of a new one.
             self.one(SETTINGS, "SET check_constraint_checks = 0, innodb_strict_mode = 0").await?;
         }
-        self.require_writable().await
+        self.require_writable().await?;
+
+        if self.family() == Family::Mysql {
+            // Proxies create it too, and warn if the account cannot.
+            if !self.succeeds(time_zone_log::CHECK_SETUP).await? {
+                for sql in time_zone_log::setup() {
+                    self.succeeds(&sql).await?;
+                }
+            }
+            self.can_log_time_zone = self.succeeds(time_zone_log::CHECK_SETUP).await?;
+        }
+        Ok(())
+    }
+
+    async fn succeeds(&mut self, sql: &str) -> Result<bool, MoveError> {
+        match self.one(SETTINGS, sql).await {
+            Err(MoveError::Refused { .. }) => Ok(false),
+            done => done.map(|_| true),
+        }
+    }
+
+    /// Lets MySQL's replicas compute the generated columns of the transaction's next rows in its zone.
+    pub(crate) async fn log_time_zone(&mut self) -> Result<(), MoveError> {
+        if self.can_log_time_zone {
+            self.one("logging the time zone", time_zone_log::CALL).await?;
+        }
+        Ok(())
     }
 
     /// Fails if the server is read-only, or has restarted since the session was opened.

@@ -33,8 +33,13 @@ impl Table {
 
     /// Whether a generated column or a functional index depends on the time zone or the SQL mode.
     pub fn depends_on_session(&self) -> bool {
+        self.depends_on_time_zone() || self.parses_dates()
+    }
+
+    /// Whether a generated column or a functional index depends on the time zone.
+    pub fn depends_on_time_zone(&self) -> bool {
         let mut all = self.details.iter().flat_map(|it| &it.constraints.generated);
-        all.any(|(name, expression)| self.reads_time_zone(name, expression)) || self.parses_dates()
+        all.any(|(name, expression)| self.reads_time_zone(name, expression))
     }
 
     /// Whether computing a generated column again may give another value.

@@ -55,6 +55,7 @@ pub mod swap;
 pub mod table_definition;
 pub mod table_lock;
 mod temporal;
+pub mod time_zone_log;
 mod uuid;
 mod validate;
 pub mod version;

@@ -160,6 +160,11 @@ impl BackendConnection {
         &self.server_version
     }
 
+    /// Whether it can run [`shardline_model::time_zone_log::CALL`].
+    pub fn can_log_time_zone(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.can_log_time_zone)
+    }
+
     /// The server status flags of the last response.
     pub fn status(&self) -> Status {
         self.status

@@ -21,6 +21,8 @@ pub struct Login {
     pub incarnation: Option<Incarnation>,
     /// The role that gives a restricted account the configured account's privileges.
     pub role: Option<Arc<str>>,
+    /// Whether the server has the procedure of [`shardline_model::time_zone_log`].
+    pub can_log_time_zone: bool,
 }
 
 /// The result of [`LoginProvider::login`]; an error explains why no login is available.

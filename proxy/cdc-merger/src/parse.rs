@@ -179,6 +179,11 @@ impl Parser {
             return self.end(false);
         } else if let Some(name) = after("SAVEPOINT ") {
             open.savepoints.push((name, open.changes.len()));
+            // One that has a time zone applies to the rows that follow.
+            let variables = query.expression_variables();
+            if variables.len() > open.variables.len() {
+                open.variables = variables.into();
+            }
         } else if let Some(name) = after("ROLLBACK TO ") {
             let savepoint = open.savepoints.iter().rfind(|it| it.0.eq_ignore_ascii_case(&name));
             open.changes.truncate(savepoint.map_or(0, |it| it.1));

@@ -93,7 +93,8 @@ impl Executor {
         run: &SingleRun<'_>,
     ) -> Attempt {
         let sent = async {
-            let entry = self.send_in_batch(connection, None, run.outgoing.sql()).await?;
+            let entry =
+                self.send_in_batch(connection, run.access(), None, run.outgoing.sql()).await?;
             self.read_entry(connection, entry).await
         };
         match sent.await {

@@ -5,7 +5,7 @@
 use super::{
     committed::roll_back,
     single::{Attempt, ForwardedResponse, SingleRun},
-    transaction::Access,
+    transaction::{Access, write_set::WriteSetEntry},
 };
 use crate::{
     error::{
@@ -15,6 +15,7 @@ use crate::{
     execute::Executor,
 };
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
+use shardline_model::time_zone_log;
 use shardline_router::plan::StatementTraits;
 use shardline_txn::{
     commit::HolderState,
@@ -83,8 +84,9 @@ impl Executor {
     pub(crate) async fn run_checked(
         &mut self,
         run: SingleRun<'_>,
-        check: &LockCheck,
+        note: &WriteSetEntry,
     ) -> Result<(), Failure> {
+        let check = &note.check(run.shard);
         self.step(|it| format!("run the statement on {}, and commit", it.shard_name(run.shard)));
         let since = Instant::now();
         let sources = std::mem::take(&mut self.written.unlocked);
@@ -92,6 +94,7 @@ impl Executor {
             let mut connection = self.connection(run.shard).await?;
             if !self.transaction.has_characteristics()
                 && sources.is_empty()
+                && !note.logs_time_zone
                 && self.begin_unchecked(&connection, run.traits, check)
             {
                 return self.run_unchecked(connection, run).await;
@@ -102,7 +105,7 @@ impl Executor {
                 sql::read_warnings()
             };
             let name = self.shard_name(run.shard);
-            let mut forwarded = self.send_checked(&mut connection, &run, &ending).await?;
+            let mut forwarded = self.send_checked(&mut connection, &run, note, &ending).await?;
             let (ended, warnings) = match self.read_ended(&mut connection, &ending).await {
                 Ok(ended) => ended,
                 Err(lost) => return Err(self.lost(run.shard, Access::WRITE, lost).await),
@@ -182,6 +185,7 @@ impl Executor {
         &mut self,
         connection: &mut PooledConnection,
         run: &SingleRun<'_>,
+        note: &WriteSetEntry,
         ending: &Packet,
     ) -> Result<ForwardedResponse, Failure> {
         let sent = async {
@@ -195,6 +199,9 @@ impl Executor {
                 self.queue_before(connection, &mut entry, READ_COMMITTED);
             }
             self.queue_before(connection, &mut entry, BEGIN);
+            if note.logs_time_zone && connection.can_log_time_zone() {
+                self.queue_before(connection, &mut entry, time_zone_log::CALL.as_bytes());
+            }
             run.outgoing.queue(connection, number)?;
             connection.queue_statements(ending);
             connection.flush().await?;

@@ -14,7 +14,8 @@ use crate::{
     control::{Control, ControlError},
     ready::{self, ServerTxnSettings},
     setup_steps::{
-        SetupSteps, StepError, accounts, create_tables, one_of, run_account_statement, texts,
+        SetupOutcome, SetupSteps, StepError, accounts, create_tables, one_of,
+        run_account_statement, texts,
     },
 };
 use arc_swap::ArcSwapOption;
@@ -227,18 +228,27 @@ impl Setup {
         let mut connection = self.control.new_connection(shard).await?;
         let steps = SetupSteps { connection: &mut connection, mine };
         let prepared = match steps.run().await {
-            Ok((role, obstacle)) => {
+            Ok(SetupOutcome { role, obstacle, can_log_time_zone }) => {
                 let account = BackendAccount {
                     user: account_name(mine.incarnation),
                     password: mine.password.clone(),
                 };
                 let incarnation = Some(mine.incarnation);
-                let login =
-                    Login { account: Arc::new(account), incarnation, role: role.map(Arc::from) };
+                let login = Login {
+                    account: Arc::new(account),
+                    incarnation,
+                    role: role.map(Arc::from),
+                    can_log_time_zone,
+                };
                 ShardSetupResult { login, obstacle: obstacle.map(Arc::from) }
             }
             Err(StepError::Refused(reason)) => {
-                let login = Login { account: self.pools.account(), incarnation: None, role: None };
+                let login = Login {
+                    account: self.pools.account(),
+                    incarnation: None,
+                    role: None,
+                    can_log_time_zone: false,
+                };
                 ShardSetupResult { login, obstacle: Some(reason.into()) }
             }
             Err(StepError::Ended(error)) => return Err(error),

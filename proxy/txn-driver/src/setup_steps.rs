@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_backend::{RECONNECT_LOCK, TextResult};
 use shardline_meta_client::generation::{Generation, NEWEST_INCARNATION};
-use shardline_model::{id::Incarnation, sql::quote_string};
+use shardline_model::{id::Incarnation, sql::quote_string, time_zone_log};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
 use std::time::{Duration, Instant};
 
@@ -50,10 +50,18 @@ pub(super) struct SetupSteps<'a> {
     pub(super) mine: &'a IncarnationCredentials,
 }
 
+/// What sessions can do on a shard that is set up.
+pub(super) struct SetupOutcome {
+    /// The account's privileged role, if it is restricted.
+    pub(super) role: Option<String>,
+    /// Why the shard cannot take part in distributed transactions.
+    pub(super) obstacle: Option<String>,
+    pub(super) can_log_time_zone: bool,
+}
+
 impl SetupSteps<'_> {
-    /// Runs all steps. Returns the account's privileged role, if it is restricted, and the reason
-    /// why the shard cannot take part in distributed transactions, if there is one.
-    pub(super) async fn run(mut self) -> Result<(Option<String>, Option<String>), StepError> {
+    /// Runs all steps.
+    pub(super) async fn run(mut self) -> Result<SetupOutcome, StepError> {
         // Retried DDL that waits for a replica would pile up, and lock out that replica's rebuild.
         let version = match wait_for_replica(self.connection).await {
             Ok(_) => create_tables(self.connection).await,
@@ -65,6 +73,7 @@ impl SetupSteps<'_> {
         if Generation::of(self.mine.incarnation.0).is_replaced_by(newest.as_deref()) {
             return Err(StepError::Ended(SetupError::Fenced(self.mine.incarnation)));
         }
+        let can_log_time_zone = self.create_time_zone_log().await?;
         let (role, missing) = self.create_account().await?;
         self.register().await?;
         let obstacle = if version > SCHEMA_VERSION {
@@ -81,7 +90,34 @@ impl SetupSteps<'_> {
                 )
             })
         };
-        Ok((role, obstacle))
+        Ok(SetupOutcome { role, obstacle, can_log_time_zone })
+    }
+
+    /// Returns whether the server needs the [`time_zone_log`], and has it now.
+    async fn create_time_zone_log(&mut self) -> Result<bool, StepError> {
+        const WHAT: &str = "create the procedure that logs time zones";
+        if self.connection.server_version().contains("MariaDB") {
+            return Ok(false);
+        }
+        if self.connection.query(time_zone_log::CHECK_SETUP).await.is_ok() {
+            return Ok(true);
+        }
+
+        for sql in time_zone_log::setup() {
+            match self.ask(&sql, WHAT).await {
+                Ok(_) => {}
+                // Another proxy may have been faster.
+                Err(StepError::Refused(reason)) => {
+                    let exists = self.connection.query(time_zone_log::CHECK_SETUP).await.is_ok();
+                    if !exists {
+                        tracing::warn!(reason, "replicas may compute other generated columns");
+                    }
+                    return Ok(exists);
+                }
+                Err(ended) => return Err(ended),
+            }
+        }
+        Ok(true)
     }
 
     /// Creates the account. Returns its privileged role, and the privileges that fencing needs and

@@ -20,7 +20,7 @@ use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{self, RowReport, TableDefinition, UndoError, UndoStatement},
 };
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, time_zone_log};
 use shardline_txn::{
     sql::{Packet, StatementRole},
     undo_hints::{ExpressionSettings, UndoHints},
@@ -51,6 +51,8 @@ const STATEMENT_ROOM: usize = 4_096;
 /// No other writer causes these errors, so `merge` must not pass over the row.
 const HA_FTS_INVALID_DOCID: u16 = 182;
 const BINLOG_CACHE_FULL: [u16; 2] = [1197, 1534];
+/// A procedure does not exist, or the account may not call it. The shard's setup has warned of that.
+const NO_PROCEDURE: [u16; 2] = [1305, 1370];
 const OUT_OF_RANGE: &str = "ERROR 1690 ";
 
 /// Transient errors: lock waits, deadlocks, full disks, read-only or stopping servers, and kills.
@@ -205,6 +207,7 @@ impl Undo<'_> {
         connection: &mut ControlConnection,
         change: &RowChange,
     ) -> Result<(), CompensationError> {
+        self.log_time_zone(connection).await?;
         for statement in
             undo::overwrite(std::slice::from_ref(change), &self.lookup(), self.statement_max())?
         {
@@ -219,6 +222,18 @@ impl Undo<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Lets MySQL's replicas compute the generated columns of the next statements as this session does.
+    async fn log_time_zone(&self, connection: &mut ControlConnection) -> Result<(), ControlError> {
+        let is_mariadb = connection.server_version().contains("MariaDB");
+        if is_mariadb || !self.definitions.values().any(TableDefinition::has_expressions) {
+            return Ok(());
+        }
+        match send(connection, time_zone_log::CALL).await {
+            Err(error) if error.number().is_some_and(|it| NO_PROCEDURE.contains(&it)) => Ok(()),
+            sent => sent,
+        }
     }
 
     async fn set_variables(
@@ -269,6 +284,7 @@ impl Undo<'_> {
         if statements.is_empty() {
             return Ok((true, String::new()));
         }
+        self.log_time_zone(connection).await?;
         let mut packet = Packet::default();
         for statement in statements {
             self.set_variables(connection, statement).await?;

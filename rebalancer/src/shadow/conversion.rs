@@ -58,7 +58,7 @@ pub(super) struct Conversion {
     /// The `timestamp` of the statement, which a TIME or a NULL may take on.
     timestamp: String,
     /// Whether the server computes values for new columns.
-    pub(super) computes: bool,
+    computes: bool,
     /// Whether the default of one is an expression that reads the clock.
     reads_clock: bool,
     /// Whether some of those values must pass the mode's checks of dates.

@@ -120,8 +120,12 @@ impl Replay {
         }
 
         session.one(WHAT, "BEGIN").await?;
+        if !copy.deletes.is_empty() {
+            session.log_time_zone().await?;
+        }
         run_all(session, &copy.deletes).await?;
         session.one(WHAT, &conversion.insert_settings()).await?;
+        session.log_time_zone().await?;
         let written = match run_all(session, &copy.inserts).await {
             Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
                 session.one(WHAT, "ROLLBACK").await?;

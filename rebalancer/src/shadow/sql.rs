@@ -9,10 +9,6 @@ use shardline_binlog::literal::quote_identifier as quoted;
 use shardline_model::shadow::{IdentityColumn, RowMapping};
 use shardline_replicate::key::KEYS_MAX;
 
-/// MySQL logs a transaction's time zone only if its first write uses it. Replicas compute stored
-/// generated columns again, and would take the zone of an earlier transaction.
-const LOGS_TIME_ZONE: &str = "FROM_UNIXTIME(0) IS NOT NULL";
-
 /// The literals of a row's [`RowMapping::identity`] columns.
 pub(super) type RowKey = Vec<String>;
 
@@ -158,10 +154,7 @@ impl CopySql {
         let mut statements = Vec::new();
         let mut bookkeeping = Vec::new();
         let mut replaced = Vec::new();
-        for mut condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
-            if self.conversion.computes {
-                condition = format!("({condition}) AND {LOGS_TIME_ZONE}");
-            }
+        for condition in keys.chunks(KEYS_MAX).map(|keys| self.copies_of(keys)) {
             if let Some(dropped) = &self.dropped {
                 statements.push(dropped.before_delete(&condition));
                 bookkeeping.push(dropped.after_insert(&condition));

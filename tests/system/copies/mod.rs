@@ -13,6 +13,7 @@ mod json_types;
 mod large_transaction;
 mod new_shard;
 mod odd_keys;
+mod replica_zones;
 mod replicas;
 mod resumed_restore;
 mod statements;

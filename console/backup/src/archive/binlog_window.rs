@@ -108,6 +108,10 @@ impl WindowReader {
     fn read_rows(&mut self, rows: Rows, shard: ShardId) -> Result<(), DecodeError> {
         let (table, change) = (rows.table().clone(), rows.change());
         let is_own = &*table.database == "_shardline";
+        if is_own && &*table.table == shardline_model::time_zone_log::TABLE {
+            // Unrelated transactions share its rows.
+            return Ok(());
+        }
         for images in rows {
             // The checksum has matched, so this is the old temporal format in a table that the catalog lacks,
             // or has with other columns. DDL waits for branches, so none of the point has such rows.

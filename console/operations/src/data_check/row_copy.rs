@@ -9,7 +9,7 @@ use shardline_codec::{
     generated::{RowSettings, ZoneFinder},
     push_hex,
 };
-use shardline_model::{catalog::Table, id::ShardId, sql::quote_identifier};
+use shardline_model::{catalog::Table, id::ShardId, sql::quote_identifier, time_zone_log};
 use shardline_mysql::{account::endpoint, connection::Connection};
 use shardline_replicate::verify::{differing_members, virtual_index::find_local_index};
 
@@ -136,11 +136,16 @@ impl RowSource {
         let (names, values): (Vec<_>, Vec<_>) = written
             .map(|(it, value)| (quote_identifier(&it.name), String::from_utf8_lossy(value)))
             .unzip();
-        Ok(vec![
-            settings.statement(),
+        let mut statements = vec![settings.statement()];
+        // Only MySQL servers have it.
+        if server.one(time_zone_log::CHECK_SETUP).await.is_ok() {
+            statements.push(time_zone_log::CALL.to_owned());
+        }
+        statements.extend([
             format!("{verb} INTO {table} ({}) VALUES ({})", names.join(","), values.join(",")),
             RowSettings::default().statement(),
-        ])
+        ]);
+        Ok(statements)
     }
 }
 

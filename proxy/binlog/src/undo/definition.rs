@@ -93,6 +93,11 @@ pub fn queries(database: &str, table: &str) -> [String; 5] {
 }
 
 impl TableDefinition {
+    /// Whether it has a generated column or a functional index.
+    pub fn has_expressions(&self) -> bool {
+        self.has_functional_index || self.columns.iter().any(|it| it.generated != Generated::No)
+    }
+
     /// Builds a definition from the results of [`queries`].
     pub fn from_rows(
         database: &str,

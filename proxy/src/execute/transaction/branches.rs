@@ -16,7 +16,7 @@ use shardline_backend::{
     BackendConnection, BackendError, Cancellation, ConnRequest, OverflowPermit, PooledConnection,
     QueuePriority, SentBatch, StatementBatch,
 };
-use shardline_model::id::ShardId;
+use shardline_model::{id::ShardId, time_zone_log};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use shardline_wire::{ErrPacket, OkPacket, Status, command::Command, response::ERR};
 use smallvec::SmallVec;
@@ -183,7 +183,7 @@ impl Executor {
             })
             .await?;
         }
-        let preamble = self.preamble_for(connection);
+        let preamble = self.preamble_for(connection, access);
         for sql in &preamble {
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
         }
@@ -191,7 +191,11 @@ impl Executor {
     }
 
     /// The transaction's statements that the caller sends after it has restored the session state.
-    fn preamble_for(&mut self, connection: &mut BackendConnection) -> SmallVec<[Vec<u8>; 2]> {
+    fn preamble_for(
+        &mut self,
+        connection: &mut BackendConnection,
+        access: Access,
+    ) -> SmallVec<[Vec<u8>; 2]> {
         let mut preamble = self.transaction.preamble(connection.shard());
         if self.sources.has_locks() {
             self.sources.keep_locks(
@@ -202,6 +206,13 @@ impl Executor {
         }
         if preamble.first().is_some_and(|sql| sql.starts_with(b"SET TRANSACTION")) {
             connection.note_characteristics();
+        }
+        if access.writes
+            && self.written.logs_time_zone
+            && self.transaction.is_transactional()
+            && connection.can_log_time_zone()
+        {
+            preamble.push(time_zone_log::CALL.into());
         }
         preamble
     }
@@ -226,7 +237,7 @@ impl Executor {
         sql: &[u8],
     ) -> Result<QueuedPreamble, BackendFailure> {
         if connection.can_batch(sql) {
-            return self.send_in_batch(connection, before, sql).await;
+            return self.send_in_batch(connection, access, before, sql).await;
         }
         let mut entry = self.queue_entry(connection, access, sql).await?;
         before.into_iter().for_each(|before| self.queue_before(connection, &mut entry, before));
@@ -239,13 +250,14 @@ impl Executor {
     pub(in crate::execute) async fn send_in_batch(
         &mut self,
         connection: &mut BackendConnection,
+        access: Access,
         before: Option<&[u8]>,
         sql: &[u8],
     ) -> Result<QueuedPreamble, BackendFailure> {
         self.begin_entry(connection)?;
         let mut batch = StatementBatch::default();
         connection.restore_in(&mut batch, &self.state)?;
-        let preamble = self.preamble_for(connection);
+        let preamble = self.preamble_for(connection, access);
         preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push(sql));
         batch.push(sql);
         Ok(QueuedPreamble { preamble: 0, batch: Some(connection.send_batch(batch).await?) })

@@ -26,6 +26,8 @@ pub(crate) struct WriteSetEntry {
     /// See [`UnlockedReads`].
     pub(crate) unlocked: Option<Box<ShardChecks>>,
     pub(crate) replaced: Vec<ReplacedRows>,
+    /// The statement needs the [`shardline_model::time_zone_log`].
+    pub(crate) logs_time_zone: bool,
 }
 
 impl WriteSetEntry {
@@ -43,6 +45,8 @@ pub(crate) struct WriteSet {
     shards: SmallVec<[(ShardId, ShardWriteSet); 2]>,
     pub(crate) unlocked: UnlockedReads,
     replaced: BTreeMap<ShardId, ReplacedRowSet>,
+    /// Whether an entry has asked for it. It then holds for all later writes of the transaction.
+    pub(crate) logs_time_zone: bool,
 }
 
 /// A transaction's write set on one shard.
@@ -65,6 +69,7 @@ impl WriteSet {
     /// The transaction locks too many keys.
     pub(crate) fn note(&mut self, shard: ShardId, note: &WriteSetEntry) -> Result<(), SqlError> {
         note.replaced.iter().for_each(|rows| self.add_replaced(shard, rows));
+        self.logs_time_zone |= note.logs_time_zone;
         for database in &note.databases {
             if !self.databases.contains(database) {
                 self.databases.push(database.clone());

@@ -77,5 +77,7 @@ mod tests {
             let layout = statements.join("\n") + "\n";
             shardline_formats::layout::check("transaction-tables", version, &layout);
         }
+        let [time_zone_log, ..] = shardline_model::time_zone_log::setup();
+        shardline_formats::layout::check("time-zone-log", 1, &(time_zone_log + "\n"));
     }
 }
