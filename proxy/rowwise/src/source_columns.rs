@@ -5,7 +5,8 @@ use crate::{
     TypedValue,
     sql::{parenthesized, substitute},
 };
-use shardline_model::catalog::Catalog;
+use shardline_model::catalog::{Catalog, Column};
+use shardline_programs::value::DataType;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::{Insert, Sql},
@@ -33,7 +34,7 @@ impl<'i> SourceColumns<'i> {
         let names = column_names(&tokens, catalog);
         let found = Self { insert, mode, names, references: Vec::new(), query: Sql::new() };
         let mut references = Vec::new();
-        found.assignments(|reference| {
+        found.assignments(|reference, _| {
             references.push(reference);
             None
         });
@@ -44,15 +45,22 @@ impl<'i> SourceColumns<'i> {
     /// Takes the further columns from a row of the query, and returns the upsert for that row.
     pub(crate) fn bind(&self, row: &mut Vec<TypedValue>) -> Insert {
         let mut values = row.drain(row.len().saturating_sub(self.references.len())..);
-        let on_duplicate =
-            self.assignments(|_| Some(format!("({})", values.next()?.typed()).into()));
+        let on_duplicate = self.assignments(|_, copied_to| {
+            let value = values.next()?;
+            let sql = match copied_to {
+                Some(column) => value.assigned(DataType::of(&column.column_type).storage()),
+                None => format!("({})", value.typed()),
+            };
+            Some(sql.into())
+        });
         Insert { on_duplicate, ..self.insert.clone() }
     }
 
-    /// Returns the assignments, with each reference outside subqueries passed through `replace`.
-    fn assignments(&self, mut replace: impl FnMut(Sql) -> Option<Sql>) -> Vec<(usize, Sql)> {
+    /// Returns the assignments, with each reference outside subqueries passed through `replace`. That
+    /// also gets the assigned column, if the reference is its whole value.
+    fn assignments(&self, mut replace: impl FnMut(Sql, Option<&Column>) -> Option<Sql>) -> Vec<(usize, Sql)> {
         let target = &self.insert.table;
-        let mut visit = |tokens: &Tokens<'_>, at: usize| {
+        let mut visit = |column: usize, tokens: &Tokens<'_>, at: usize| {
             let is = |at: usize, kind| tokens.kind(at) == Some(kind);
             if is(at, TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT") {
                 return Some((parenthesized(tokens, at), None));
@@ -71,10 +79,17 @@ impl<'i> SourceColumns<'i> {
             };
             let text = (at..=last).flat_map(|at| tokens.text(at)).copied();
             let is_column = is_of_source && !is(last + 1, TokenKind::LeftParen);
-            Some((last + 1 - at, is_column.then(|| replace(text.collect())).flatten()))
+            let is_whole = (0..at).all(|at| is(at, TokenKind::LeftParen))
+                && (last + 1..tokens.len()).all(|at| is(at, TokenKind::RightParen));
+            let copied_to = is_whole.then(|| &target.columns[column]);
+            Some((last + 1 - at, is_column.then(|| replace(text.collect(), copied_to)).flatten()))
         };
         let assignments = self.insert.on_duplicate.iter();
-        assignments.map(|(column, sql)| (*column, substitute(sql, self.mode, &mut visit))).collect()
+        assignments
+            .map(|(column, sql)| {
+                (*column, substitute(sql, self.mode, |tokens, at| visit(*column, tokens, at)))
+            })
+            .collect()
     }
 }
 

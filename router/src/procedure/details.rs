@@ -25,6 +25,11 @@ pub enum Detail {
 }
 
 impl Detail {
+    /// Whether values that differ only in it are distinct.
+    pub fn affects_equality(self) -> bool {
+        matches!(self, Self::UnixTime | Self::EnumError)
+    }
+
     /// Returns the select item for an expression's detail. It is NULL if the text says all.
     pub fn select(self, value: &str) -> String {
         match self {
@@ -55,7 +60,8 @@ pub fn has_builtin_side_effects(sql: &[u8], mode: SqlMode) -> bool {
 /// Appends an item for each of `columns`. `None` if the query cannot be extended.
 pub fn with_details(sql: &[u8], mode: SqlMode, columns: &[DetailedColumn]) -> Option<Vec<u8>> {
     let pieces = Pieces::of(sql, mode).ok()?;
-    let shape = shape::of(&pieces).filter(|it| !it.distinct)?;
+    let keeps_distinct_rows = columns.iter().all(|it| it.detail.affects_equality());
+    let shape = shape::of(&pieces).filter(|it| !it.distinct || keeps_distinct_rows)?;
     let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let numbered = shape.items.iter().take_while(|it| !pieces.is(it.end - 1, TokenKind::Star));
 

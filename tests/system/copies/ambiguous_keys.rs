@@ -183,6 +183,29 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_computed_time_that_occurs_twice_is_refused_with_side_effects() -> Result<()> {
+        let cluster = start().await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, ts TIMESTAMP NULL) SHARD BY HASH (id)",
+            "INSERT INTO t VALUES (1, '2025-10-26 02:30'), (2, '2025-10-26 03:00'), (3, '2025-10-26 01:59:59')",
+            "CREATE PROCEDURE p(i INT) BEGIN DECLARE v TIMESTAMP; DECLARE n INT; \
+             SELECT COALESCE(ts), @n := 1 INTO v, n FROM t WHERE id = i; INSERT INTO t VALUES (-i, v); END",
+            "CALL p(2)",
+            "CALL p(3)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        if is_mysql() {
+            // It copies the text of an expression.
+            return sql::run(&mut client, &["CALL p(1)"]).await;
+        }
+        ensure!(sql::error_of(&mut client, "CALL p(1)").await? == 1235);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn empty_strings_and_invalid_values() -> Result<()> {
         compare_with_one_server(&start().await?, &KEYS[2..]).await
     }

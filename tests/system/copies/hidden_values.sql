@@ -16,6 +16,11 @@ CREATE PROCEDURE copy_row(i INT) BEGIN CALL with_assignment(i); CALL with_call(i
 CALL copy_row(1)
 CALL copy_row(2)
 CALL copy_row(3)
+CREATE PROCEDURE with_distinct(i INT) BEGIN DECLARE y ENUM('a', ''); DECLARE z TIMESTAMP; DECLARE n INT; SELECT DISTINCT e, t, @m := id INTO y, z, n FROM source WHERE id = i; INSERT INTO target (id, e, t) VALUES (50 + n, y, z); END
+CALL with_distinct(1)
+CALL with_distinct(2)
+INSERT INTO target (id) VALUES (61), (62), (63)
+INSERT INTO target (id) SELECT id + 60 FROM source ON DUPLICATE KEY UPDATE f = source.f, e = source.e, t = (source.t)
 SELECT id, ATAN2(g, -1) < 0, UNIX_TIMESTAMP(t) FROM source ORDER BY id
 CREATE TRIGGER assigns BEFORE UPDATE ON source FOR EACH ROW SET NEW.g = OLD.f
 CREATE TRIGGER reads_again AFTER UPDATE ON source FOR EACH ROW INSERT INTO target (id, f, d) VALUES (400 + NEW.id, NEW.g, NEW.g * 1e300)

@@ -3,7 +3,7 @@
 //! which values need that, so such a query runs a second time, unless it has side effects.
 
 use super::ProcedureStepError;
-use crate::{cluster::memos::SchemaVersion, error::failure::Failure, session::Session};
+use crate::{cluster::memos::SchemaVersion, error::{SqlError, failure::Failure}, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::sql::quote_qualified;
@@ -122,11 +122,49 @@ async fn read_once(
         }
     }
 
-    let detailed = with_details(sql, session.exec.mode, &columns).filter(|_| !columns.is_empty());
-    let Some(detailed) = detailed else { return session.rows_in(sql, format).await };
-    let mut result = session.rows_in(&detailed, format).await?;
+    let mode = session.exec.mode;
+    if !columns.is_empty() && with_details(sql, mode, &columns).is_none() {
+        columns.retain(|it| it.detail.affects_equality());
+    }
+    let detailed = with_details(sql, mode, &columns).filter(|_| !columns.is_empty());
+    if detailed.is_none() {
+        columns.clear();
+    }
+
+    let mut result = session.rows_in(detailed.as_deref().unwrap_or(sql), format).await?;
     merge_details(session, &mut result, &columns).await?;
+    for at in (0..result.columns.len()).filter(|at| columns.iter().all(|it| it.at != *at)) {
+        Box::pin(refuse_repeated_times(session, &result, at)).await?;
+    }
     Ok(result)
+}
+
+/// Fails if a column was read without its Unix time, and has a local time that occurs twice.
+async fn refuse_repeated_times(
+    session: &mut Session,
+    result: &TextResult,
+    at: usize,
+) -> Result<(), ProcedureStepError> {
+    if hidden_detail(session, at, &result.columns[at]).is_none_or(|it| it.detail != Detail::UnixTime) {
+        return Ok(());
+    }
+    for time in BTreeSet::from_iter(result.rows.iter().filter_map(|row| row[at].as_ref())) {
+        let day = BTreeSet::from_iter(Instant::year_and_day(time));
+        if !may_repeat(session, day).await? || !copies_unix_time(session).await? {
+            continue;
+        }
+        let time = String::from_utf8_lossy(time);
+        let found = session.query_any_shard(Instant::select_if_repeated(&time).as_bytes()).await;
+        if !found.map_err(ProcedureStepError::Ended)?.rows.is_empty() {
+            let what = format!(
+                "a query with side effects computed the TIMESTAMP '{time}', which occurs twice in \
+                 the session's time zone"
+            );
+            let instead = "set time_zone to an offset, or select that value in a query of its own";
+            return Err(SqlError::not_supported(what, instead).into());
+        }
+    }
+    Ok(())
 }
 
 /// Moves the last columns of a result, which have the details of `columns`, into their values.
