@@ -24,8 +24,8 @@ pub fn is_needed(definition: &str) -> bool {
     !table.has_primary_key() && table.is_plain_innodb() && !table.is_partitioned
 }
 
-/// Whether MariaDB needs a key to replay this table's binary log. For a `DELETE`, it logs the values that
-/// the deleting session computes for stored generated columns, so a comparison of whole rows may fail.
+/// Whether a server needs a key to replay this table's binary log. For a `DELETE`, it looks for the values that
+/// the deleting session's zone gives stored generated columns, so a comparison of whole rows may fail.
 pub fn is_needed_for_replay(definition: &str) -> bool {
     let table = ShownTable::parse(definition);
     let stored = table.columns().filter(|it| it.has(&AttributeKind::Stored));

@@ -66,6 +66,10 @@ async fn mysql_replicas_compute_the_days_of_client_writes() -> Result<()> {
          SHARD BY HASH (id)",
         "INSERT INTO spread (id, code, ts) SELECT id, id, ts FROM t",
         "UPDATE spread SET id = id + 100, code = code + 100",
+        "CREATE TABLE keyless (n INT, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED) SINGLE ON s2; \
+         INSERT INTO keyless VALUES (1, '2020-01-01 01:00', DEFAULT); SET time_zone = '+00:00'; DELETE FROM keyless",
+        "CREATE TABLE old (ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED) ENGINE = MyISAM SINGLE ON s2; \
+         INSERT INTO old (ts) VALUES ('2020-01-01 01:00'); BEGIN; INSERT INTO old (ts) VALUES (NOW()); COMMIT",
     ];
     for (at, write) in writes.iter().enumerate() {
         // The replica's applier now has a zone in which the days differ.

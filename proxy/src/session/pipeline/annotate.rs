@@ -128,7 +128,7 @@ impl Session {
             || one.is_some_and(|shard| self.exec.transaction.would_add_writer(shard));
         // Only one shard, the first one written, may have an unknown lock set.
         let only_locks = !traits.writes && self.exec.transaction.is_transactional();
-        let logs_time_zone = self.logs_time_zone(template, input);
+        let logs_time_zone = super::time_zone_log::is_needed(self, template, input);
         let wanted = several
             || logs_time_zone
             || only_locks
@@ -161,18 +161,6 @@ impl Session {
             logs_time_zone,
         };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
-    }
-
-    /// Whether MySQL's replicas need the session's time zone to apply what the statement writes.
-    fn logs_time_zone(&self, template: &Template, input: &BindInput<'_>) -> bool {
-        if self.exec.mode.is_mariadb() || !template.traits().writes {
-            return false;
-        }
-        let direct = template.written_tables().iter();
-        let direct = direct.filter_map(|name| input.catalog.table(&name.database, &name.table));
-        let effects = self.all_effects(template, input.sql, input.catalog);
-        let indirect = effects.into_iter().flat_map(|it| it.related.iter().chain(&it.colocated));
-        direct.chain(indirect).any(|table| table.depends_on_time_zone())
     }
 
     /// Plans a statement of a procedure's body without running it, and passes `accept` the plan and

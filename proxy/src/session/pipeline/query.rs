@@ -3,7 +3,7 @@
 use super::{
     compensated_rows, import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
-    policy, rejection, replicas, unlocked_reads,
+    policy, rejection, replicas, time_zone_log, unlocked_reads,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -209,6 +209,10 @@ impl Session {
         }
         if let Some(note) = noted.note.as_ref().filter(|it| it.unlocked.is_some()) {
             Box::pin(unlocked_reads::register(&mut self.exec, note)).await?;
+        }
+        if noted.note.as_ref().is_some_and(|it| it.logs_time_zone) {
+            Box::pin(time_zone_log::omit_if_nontransactional(&self.exec, &mut noted, &catalog))
+                .await;
         }
         let stopped = noted.timed && self.exec.pin_timestamp()?;
         let is_unlimited = matches!(

@@ -38,8 +38,8 @@ pub(super) async fn prepare(
     let mut sharding = foreign_keys::beside(sharding, &keys, catalog, table);
     let awaited = take_missing_table(&mut sharding, catalog);
     let mut made = of_table(table, None, sql);
-    let needs_key = !matches!(sharding, TableSharding::Single { .. })
-        || (exec.mode.is_mariadb() && row_id::is_needed_for_replay(&text));
+    let needs_key =
+        !matches!(sharding, TableSharding::Single { .. }) || row_id::is_needed_for_replay(&text);
     if needs_key && adds_row_id && catalog.has_all_details() && row_id::is_needed(&text) {
         made.forward = dry_run::create_statement(exec, shard, table, &row_id::add(&text)).await?;
         (definition, _, text) = dry_run::dry_run_create(exec, shard, table, &made.forward).await?;

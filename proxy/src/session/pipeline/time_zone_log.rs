@@ -1,0 +1,39 @@
+//! Decides which writes call the procedure of [`shardline_model::time_zone_log`].
+
+use super::{planned::AnnotatedPlan, unlocked_reads::shards_of};
+use crate::{execute::Executor, session::Session};
+use shardline_model::catalog::Catalog;
+use shardline_router::template::{BindInput, Template};
+
+/// Whether MySQL's replicas need the session's time zone to apply what the statement writes.
+pub(super) fn is_needed(session: &Session, template: &Template, input: &BindInput<'_>) -> bool {
+    if session.exec.mode.is_mariadb() || !template.traits().writes {
+        return false;
+    }
+    let direct = template.written_tables().iter();
+    let direct = direct.filter_map(|name| input.catalog.table(&name.database, &name.table));
+    let effects = session.all_effects(template, input.sql, input.catalog);
+    let indirect = effects.into_iter().flat_map(|it| it.related.iter().chain(&it.colocated));
+    direct.chain(indirect).any(|table| table.depends_on_time_zone())
+}
+
+/// Omits the call for a nontransactional table. The procedure writes an InnoDB table, and with GTIDs no
+/// transaction may write both kinds.
+pub(super) async fn omit_if_nontransactional(
+    exec: &Executor,
+    noted: &mut AnnotatedPlan,
+    catalog: &Catalog,
+) {
+    let Some(&shard) = shards_of(&noted.plan, catalog).first() else { return };
+    let Some(note) = &mut noted.note else { return };
+    let distributed = &exec.shared.distributed;
+    // The statement's own table is the first. Triggers may only read the others.
+    for (at, name) in note.touches.iter().flat_map(|it| &it.tables).enumerate() {
+        let table = catalog.table(&name.database, &name.table);
+        if (at == 0 || table.is_some_and(|it| it.depends_on_time_zone()))
+            && distributed.is_nontransactional(catalog, shard, name).await
+        {
+            note.logs_time_zone = false;
+        }
+    }
+}
