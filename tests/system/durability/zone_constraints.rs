@@ -90,6 +90,29 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn recovery_replays_a_table_with_a_timestamp_that_a_query_has_filled() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (folder, mut client) = (Folder::new()?, cluster.connect().await?);
+        let archive = folder.path().join("archive");
+        let path = archive.display().to_string();
+        ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+        wait_until_archived(&archive).await?;
+        let writes = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.source (id INT PRIMARY KEY, ts DATETIME) SHARD BY HASH (id)",
+            "INSERT INTO d.source VALUES (1, NOW())",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, ts TIMESTAMP NULL) SHARD BY HASH (id) SELECT * FROM d.source",
+        ];
+        sql::run(&mut client, &writes).await?;
+        wait_until_archived(&archive).await?;
+
+        let recovered = UpCluster::start(&["--archive", &path], None).await?;
+        let rows = sql::rows(&mut recovered.connect().await?, "SELECT * FROM d.t").await?;
+        ensure!(rows == sql::rows(&mut client, "SELECT * FROM d.source").await?, "{rows:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn recovery_lifts_the_constraint_and_prints_how_to_enforce_it() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
         let (folder, mut client) = (Folder::new()?, cluster.connect().await?);

@@ -18,6 +18,9 @@ const ABOUT_ACCOUNTS: [&str; 12] = [
 ];
 /// A no-op that replaces a dropped statement, because every GTID must be consumed.
 const INSTEAD: &[u8] = b"CREATE DATABASE IF NOT EXISTS _shardline";
+const BEGIN: &[u8] = b"BEGIN";
+/// How the statements start that the tools print for the session of a logged one.
+const SETTINGS: [&[u8]; 4] = [b"use ", b"SET TIMESTAMP=", b"SET @@session.", b"/*!\\C "];
 /// A server writes these statements itself, in UTF-8, whatever the session's character set.
 const GENERATED: [&[u8]; 3] = [b"use ", b"SAVEPOINT ", b"ROLLBACK TO "];
 const AROUND_GENERATED: [&[u8]; 2] = [
@@ -25,8 +28,31 @@ const AROUND_GENERATED: [&[u8]; 2] = [
     b"SET character_set_client = @shardline_client",
 ];
 
-/// Returns what to run for one of the tools' statements.
-pub(super) fn adapt(statement: Vec<u8>) -> Vec<Vec<u8>> {
+/// Adapts the statements of one script, in order.
+#[derive(Default)]
+pub(super) struct ReplayScript {
+    /// Whether a `BEGIN` waits for the settings that follow it. MySQL logs `CREATE TABLE .. SELECT` as a
+    /// transaction, but rejects some of that statement's settings inside one.
+    has_pending_begin: bool,
+}
+
+impl ReplayScript {
+    /// Returns what to run for the next of the tools' statements.
+    pub(super) fn adapt(&mut self, statement: Vec<u8>) -> Vec<Vec<u8>> {
+        if statement == BEGIN {
+            self.has_pending_begin = true;
+            return Vec::new();
+        }
+        let is_setting = SETTINGS.iter().any(|it| statement.starts_with(it));
+        let mut statements = adapt(statement);
+        if !is_setting && std::mem::take(&mut self.has_pending_begin) {
+            statements.insert(0, BEGIN.to_vec());
+        }
+        statements
+    }
+}
+
+fn adapt(statement: Vec<u8>) -> Vec<Vec<u8>> {
     if statement.starts_with(b"/*!\\C ") {
         // A command for the client. The next statement sets the server's character sets.
         Vec::new()

@@ -198,8 +198,9 @@ impl ShardLoad {
         block_on(async {
             let mut server = self.connect(UNLOGGED_SETTINGS).await?;
             let mut other = self.connect("SET sql_log_bin = 0, wait_timeout = 2147483").await?;
+            let mut replay = replay_script::ReplayScript::default();
             while let Some(statement) = script.next_statement().map_err(unreadable)? {
-                for sql in replay_script::adapt(statement) {
+                for sql in replay.adapt(statement) {
                     let ran = match sql.strip_prefix(b"use ") {
                         Some(name) => use_database(&mut server, &mut other, name).await,
                         None => run(&mut server, &sql, omitted, true).await,
