@@ -324,6 +324,8 @@ impl<H: Host> Run<'_, H> {
         condition: &str,
         assigned: Vec<(usize, Value)>,
     ) -> Result<(), H::Failure> {
+        let has_times =
+            assigned.iter().any(|it| child.table.columns[it.0].type_name() == "timestamp");
         let mut assignments: Vec<(usize, Expression)> =
             assigned.into_iter().map(|(at, value)| (at, value.into())).collect();
         let is_assigned = |at: &usize| assignments.iter().any(|(column, _)| column == at);
@@ -342,16 +344,14 @@ impl<H: Host> Run<'_, H> {
             .map(|(at, _)| (at, Expression { sql: child.quoted(at).into_bytes(), value: None }))
             .collect();
         assignments.extend(clocks);
+        if Box::pin(self.update_in_other_zones(child, condition, &assignments, has_times)).await? {
+            return Ok(());
+        }
         if is_leaf && child.has_primary_key() {
             let sql = crate::change::update_sql(child, (None, false), &assignments, condition);
             return self.host.write(&sql).await.map(drop);
         }
-        for old in
-            self.read(child, condition, &format!("{} FOR UPDATE", child.key_order(""))).await?
-        {
-            self.write_update(child, (None, false), &old, assignments.clone()).await?;
-        }
-        Ok(())
+        self.update_each(child, condition, &assignments).await.map(drop)
     }
 
     /// Returns how many rows may be deleted at once: one, if deleting a row can affect the others.

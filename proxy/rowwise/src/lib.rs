@@ -9,6 +9,7 @@
 //! conflicting writers, at least one therefore waits for the other and then sees its row.
 
 pub mod calls;
+mod cascaded_values;
 mod change;
 mod constraints;
 pub mod effects;
@@ -94,6 +95,9 @@ pub trait Host {
 
     /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;
+
+    /// Sets `time_zone` to a literal, or to its default. Returns the previous setting.
+    fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String>;
 
     /// Whether the isolation level is REPEATABLE READ or higher.
     fn locks_scanned_rows(&self) -> bool;

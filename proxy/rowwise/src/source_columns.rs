@@ -58,7 +58,10 @@ impl<'i> SourceColumns<'i> {
 
     /// Returns the assignments, with each reference outside subqueries passed through `replace`. That
     /// also gets the assigned column, if the reference is its whole value.
-    fn assignments(&self, mut replace: impl FnMut(Sql, Option<&Column>) -> Option<Sql>) -> Vec<(usize, Sql)> {
+    fn assignments(
+        &self,
+        mut replace: impl FnMut(Sql, Option<&Column>) -> Option<Sql>,
+    ) -> Vec<(usize, Sql)> {
         let target = &self.insert.table;
         let mut visit = |column: usize, tokens: &Tokens<'_>, at: usize| {
             let is = |at: usize, kind| tokens.kind(at) == Some(kind);

@@ -10,6 +10,6 @@ pub mod virtual_index;
 pub use query::{Query, ReadError, Row};
 pub use shardline_binlog::{
     literal::{json_opaque, json_timestamp},
-    undo::Generated,
+    undo::{Generated, UtcOffset},
 };
 pub use shardline_value::{ColumnCodec, SESSION, is_ascii, push_hex, push_json, push_quoted};

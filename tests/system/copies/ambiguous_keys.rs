@@ -206,6 +206,11 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn cascades_keep_the_stored_days_of_other_zones() -> Result<()> {
+        compare_script(&start().await?, include_str!("cascaded_days.sql")).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn empty_strings_and_invalid_values() -> Result<()> {
         compare_with_one_server(&start().await?, &KEYS[2..]).await
     }

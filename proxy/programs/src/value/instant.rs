@@ -100,7 +100,8 @@ impl Instant {
     /// The query that returns a row if a local time occurs twice in the session's zone.
     pub fn select_if_repeated(local: &str) -> String {
         let time = format!("UNIX_TIMESTAMP({})", super::Value::Text(local.to_owned()).sql());
-        let others = [-7200, -3600, -1800, 1800, 3600, 7200].map(|it| format!("FROM_UNIXTIME({time} + {it})"));
+        let others = [-7200, -3600, -1800, 1800, 3600, 7200]
+            .map(|it| format!("FROM_UNIXTIME({time} + {it})"));
         format!("SELECT 1 FROM DUAL WHERE FROM_UNIXTIME({time}) IN ({}) LIMIT 1", others.join(","))
     }
 

@@ -233,6 +233,12 @@ impl Host for SessionHost<'_> {
         Ok(places)
     }
 
+    fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String> {
+        let before = self.session.exec.state.variable("time_zone").map(|it| it.as_str().to_owned());
+        self.session.restore_variable("time_zone", zone.as_deref().map(SqlLiteral::from_trusted));
+        before
+    }
+
     fn locks_scanned_rows(&self) -> bool {
         matches!(self.session.exec.isolation(), Isolation::RepeatableRead | Isolation::Serializable)
     }

@@ -3,7 +3,11 @@
 //! which values need that, so such a query runs a second time, unless it has side effects.
 
 use super::ProcedureStepError;
-use crate::{cluster::memos::SchemaVersion, error::{SqlError, failure::Failure}, session::Session};
+use crate::{
+    cluster::memos::SchemaVersion,
+    error::{SqlError, failure::Failure},
+    session::Session,
+};
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::sql::quote_qualified;
@@ -145,7 +149,9 @@ async fn refuse_repeated_times(
     result: &TextResult,
     at: usize,
 ) -> Result<(), ProcedureStepError> {
-    if hidden_detail(session, at, &result.columns[at]).is_none_or(|it| it.detail != Detail::UnixTime) {
+    if hidden_detail(session, at, &result.columns[at])
+        .is_none_or(|it| it.detail != Detail::UnixTime)
+    {
         return Ok(());
     }
     for time in BTreeSet::from_iter(result.rows.iter().filter_map(|row| row[at].as_ref())) {
