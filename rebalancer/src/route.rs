@@ -199,7 +199,7 @@ impl ChangeRouter {
         if let Some(after) = &after {
             let key = table.key_of_image(after, &self.weighed)?;
             if table.units.is_homeless(&key) {
-                return Err(unowned_row_error(&table));
+                return Err(unowned_row_error(&table, &table.literals_of_image(after)?));
             }
             if table.units.contains(&key) {
                 let lane = table.worker_of_image(after, &key, self.lanes);
@@ -246,11 +246,13 @@ impl ChangeRouter {
 }
 
 /// The error for a row that has no owner under the old or the new sharding.
-fn unowned_row_error(table: &Table) -> MoveError {
-    let reason = "its key maps to no shard under the sharding being switched to, so the row would be \
-         lost; delete the row or change its key and retry, or finish the job if it has already \
-         cut over";
-    MoveError::Row { table: table.name.clone(), reason: reason.to_owned() }
+fn unowned_row_error(table: &Table, primary_key: &[String]) -> MoveError {
+    let reason = format!(
+        "the key of row ({}) maps to no shard under the sharding being switched to, so the row would \
+         be lost; finish the job if it has cut over, or else cancel it and cover that key",
+        primary_key.join(", ")
+    );
+    MoveError::Row { table: table.name.clone(), reason }
 }
 
 #[cfg(test)]

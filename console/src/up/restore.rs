@@ -203,7 +203,7 @@ impl RestoredState {
         });
         let others = self.leftovers.omitted.iter().map(|(object, error)| object.warning(error));
         let recomputed = self.leftovers.recomputed.iter().map(|table| {
-            format!("the stored generated columns of {table} depend on the time zone, and the server computed them again for rows written since the last dump, perhaps in another zone; check those rows, and update wrong ones in the application's zone")
+            format!("the stored generated columns of {table} depend on the time zone, and may differ in rows that were written since the last dump from several zones, or not in the default one; check those rows, and update wrong ones in the application's zone")
         });
         options
             .into_iter()

@@ -88,6 +88,10 @@ impl<H: Host> Run<'_, H> {
         for row in rows {
             let (outcome, is_generated) = Box::pin(self.insert_row(insert, info, row)).await?;
             total.add_rows(&outcome, 1, is_generated);
+            // The times in a query's rows are in the zone that has read them.
+            if insert.query.is_none() {
+                self.host.adopt_time_zone();
+            }
         }
         Ok(())
     }

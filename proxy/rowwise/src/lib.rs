@@ -99,6 +99,9 @@ pub trait Host {
     /// Sets `time_zone` to a literal, or to its default. Returns the previous setting.
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String>;
 
+    /// Switches to the `time_zone` that a trigger has set, if any, before the statement ends.
+    fn adopt_time_zone(&mut self);
+
     /// Whether the isolation level is REPEATABLE READ or higher.
     fn locks_scanned_rows(&self) -> bool;
 

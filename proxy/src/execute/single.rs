@@ -416,7 +416,8 @@ impl Executor {
             self.send_end(connection, run, &end, &payload).await?;
         }
         self.note_result(run.insert_id, run.traits.offset, &end);
-        if let Some(warnings) = forwarded.warnings {
+        // After an error, they would list it again.
+        if let Some(warnings) = forwarded.warnings.filter(|_| !failed) {
             self.diagnostics.extend(warnings);
         } else if end.warnings > 0 && !failed {
             Box::pin(self.fetch_warnings(connection, end.warnings)).await;

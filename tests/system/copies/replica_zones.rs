@@ -81,6 +81,8 @@ async fn mysql_replicas_compute_the_days_of_client_writes() -> Result<()> {
     let days = sql::rows(&mut client, "SELECT DISTINCT day FROM t WHERE id > 1").await?;
     ensure!(days == [["2020-01-01"]], "{days:?}");
 
+    ensure!(sql::error_of(&mut client, "UPDATE t SET id = 1").await? == 1062);
+    ensure!(sql::rows(&mut client, "SHOW WARNINGS").await?.len() == 1);
     sql::run(&mut client, &["START TRANSACTION READ ONLY"]).await?;
     ensure!(sql::error_of(&mut client, "DELETE FROM t").await? == 1792);
     ensure!(sql::error_of(&mut client, "INSERT INTO audited VALUES (20)").await? == 1792);

@@ -4,6 +4,28 @@ use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use shardline_tests::{UpCluster, sql};
 
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_repairs_a_broadcast_table_with_a_period_key() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT, s DATE, e DATE, PERIOD FOR p (s, e), \
+             PRIMARY KEY (id, p WITHOUT OVERLAPS)) BROADCAST",
+            "INSERT INTO d.t VALUES (1, '2020-01-01', '2020-02-01')",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let mut damaged = cluster.connect_shard("s2").await?;
+        sql::run(&mut damaged, &["DELETE FROM d.t"]).await?;
+
+        ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s1"]).await?;
+        ensure!(sql::value(&mut damaged, "SELECT e FROM d.t").await? == "2020-02-01");
+        Ok(())
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;

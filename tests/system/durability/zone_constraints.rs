@@ -83,9 +83,11 @@ mod slow {
         sql::run(&mut client, &writes).await?;
         wait_until_archived(&archive).await?;
 
-        let recovered = UpCluster::start(&["--archive", &path], None).await?;
+        let mut recovered = UpCluster::start(&["--archive", &path], None).await?;
         let rows = sql::rows(&mut recovered.connect().await?, "SELECT n, day FROM d.t").await?;
         ensure!(rows == [["2", "2020-01-01"]], "{rows:?}");
+        let printed = recovered.process().log_text();
+        ensure!(printed.contains("stored generated columns of `d`.`t` depend on"), "{printed}");
         Ok(())
     }
 

@@ -281,14 +281,14 @@ pub(super) fn review_indexes(
     })
 }
 
-/// Returns the tables with stored columns that depend on the time zone, if this server computes
-/// them again in a replay. MariaDB 10.11 takes them from the binary log. Blocks the thread.
+/// Returns the tables with stored columns that depend on the time zone. A replay may compute them again,
+/// and MariaDB 10.11 logs those that an upsert has computed but not stored. Blocks the thread.
 pub(super) fn find_recomputed(
     address: &ServerAddress,
     account: &Account,
 ) -> Result<Vec<String>, OperationError> {
     const WITH_STORED: &str = "SELECT DISTINCT BINARY table_schema, BINARY table_name \
-         FROM information_schema.columns WHERE extra LIKE '%STORED%' AND @@version NOT LIKE '10.%'";
+         FROM information_schema.columns WHERE extra LIKE '%STORED%'";
     block_on(async {
         let tables =
             read_tables(&mut unlogged_session(address, account).await?, WITH_STORED).await?;

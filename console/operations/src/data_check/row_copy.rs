@@ -136,6 +136,9 @@ impl RowSource {
         let (names, values): (Vec<_>, Vec<_>) = written
             .map(|(it, value)| (quote_identifier(&it.name), String::from_utf8_lossy(value)))
             .unzip();
+        // Such a key allows no REPLACE. The caller has deleted the row's old version.
+        let has_period_key = schema.create.contains(" WITHOUT OVERLAPS)");
+        let verb = if has_period_key { "INSERT IGNORE" } else { verb };
         let mut statements = vec![settings.statement()];
         // Only MySQL servers have it.
         if server.one(time_zone_log::CHECK_SETUP).await.is_ok() {

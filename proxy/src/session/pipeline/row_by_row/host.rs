@@ -239,6 +239,12 @@ impl Host for SessionHost<'_> {
         before
     }
 
+    fn adopt_time_zone(&mut self) {
+        if let Some(zone) = self.session.row_by_row.next_zone.take() {
+            self.session.restore_variable("time_zone", zone);
+        }
+    }
+
     fn locks_scanned_rows(&self) -> bool {
         matches!(self.session.exec.isolation(), Isolation::RepeatableRead | Isolation::Serializable)
     }
