@@ -64,6 +64,7 @@ impl<H: Host> Run<'_, H> {
         if change.reads_others && self.settings.calls_functions {
             return Err(SqlError::refused(&side_effects::refusal()).into());
         }
+        self.check_replayable(change).await?;
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
         }

@@ -13,11 +13,12 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     generated::FingerprintSql,
+    replay,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode},
-    write_statement::{Change, Insert, Sql, WriteBody, WriteStatement},
+    write_statement::{Change, Insert, Sql, Target, WriteBody, WriteStatement},
 };
 
 /// The highest LIMIT under which only the first rows are looked at.
@@ -75,6 +76,18 @@ pub(crate) fn would_break_index(change: &Change, catalog: &Catalog, mode: SqlMod
                 && are_read(&target.table, &change.selection, mode)
                 && catalog.global_indexes_of(target.table.id).next().is_some()
         })
+}
+
+/// Whether a replica would look for a target's rows by the values that this session computes. It compares whole
+/// rows if they have no key. On MariaDB, only a DELETE logs such values.
+pub(crate) fn may_break_replay(target: &Target, mode: SqlMode) -> bool {
+    let table = &target.table;
+    let is_given =
+        |name: &String| table.column(name).is_some_and(|it| !it.nullable && !it.generated);
+    table.depends_on_time_zone()
+        && (target.assignments.is_empty() || !mode.is_mariadb())
+        && table.primary_key().is_empty()
+        && !table.unique_keys.iter().any(|key| key.columns.iter().all(is_given))
 }
 
 /// The query for the fingerprints of all rows, without a WHERE clause.
@@ -208,17 +221,54 @@ impl<H: Host> Run<'_, H> {
                 prepared.sql = [head.as_bytes(), &change.selection].concat();
             }
 
-            let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
-            let differs = differs(&info.table, &prefix, self.settings.mode);
-            let query = match split_limit(&change.order_and_limit) {
-                _ if !change.is_repeatable || self.opens_snapshot(&first) => continue,
-                Some((_, limit)) if limit <= LIMIT_MAX => self.selecting(&differs, &first),
-                _ => self.selecting(&format!("MAX({differs})"), &change.selection),
-            };
-            let rows = self.host.query(&query).await?;
-            prepared.may_be_staged &= !rows.iter().flatten().any(|it| it.integer() == Some(1));
+            let has_other_zones = self.selects_other_zones(change, target).await?;
+            if has_other_zones && self.is_replayed_without_key(target) {
+                return Ok(None);
+            }
+            prepared.may_be_staged &= !has_other_zones;
         }
         Ok(Some(prepared))
+    }
+
+    /// Whether a statement is known to change a row for which this session computes other values.
+    async fn selects_other_zones(
+        &mut self,
+        change: &Change,
+        target: &Target,
+    ) -> Result<bool, H::Failure> {
+        let info = self.info(&target.table);
+        let first = [&change.selection[..], &change.order_and_limit].join(&b' ');
+        let differs = differs(&info.table, &column_prefix(&info, target), self.settings.mode);
+        let query = match split_limit(&change.order_and_limit) {
+            _ if !change.is_repeatable || self.opens_snapshot(&first) => return Ok(false),
+            Some((_, limit)) if limit <= LIMIT_MAX => self.selecting(&differs, &first),
+            _ => self.selecting(&format!("MAX({differs})"), &change.selection),
+        };
+        let rows = self.host.query(&query).await?;
+        Ok(rows.iter().flatten().any(|it| it.integer() == Some(1)))
+    }
+
+    fn is_replayed_without_key(&self, target: &Target) -> bool {
+        may_break_replay(target, self.settings.mode) && replay::is_in_use(self.catalog)
+    }
+
+    /// Fails if replicas and recoveries would not find a row that the statement changes.
+    pub(crate) async fn check_replayable(&mut self, change: &Change) -> Result<(), H::Failure> {
+        for target in &change.targets {
+            if !self.settings.calls_functions
+                && self.is_replayed_without_key(target)
+                && self.selects_other_zones(change, target).await?
+            {
+                let reason = format!(
+                    "'{}' has no primary key, so a replica could not find a row whose generated columns \
+                     are from another time zone",
+                    target.table.name
+                );
+                let hint = "add a primary key, or set time_zone to the one that wrote the row";
+                return Err(SqlError::not_supported(reason, hint).into());
+            }
+        }
+        Ok(())
     }
 
     /// Fails if a staged UPDATE would look for a row or its index entries under other generated keys.

@@ -81,6 +81,21 @@ async fn mysql_replicas_compute_the_days_of_client_writes() -> Result<()> {
     let days = sql::rows(&mut client, "SELECT DISTINCT day FROM t WHERE id > 1").await?;
     ensure!(days == [["2020-01-01"]], "{days:?}");
 
+    let unreplayable = [
+        "CREATE FUNCTION shift() RETURNS INT DETERMINISTIC BEGIN SET time_zone = '-05:00'; RETURN 1; END",
+        "CREATE TABLE bare (n INT PRIMARY KEY, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED) SINGLE ON s2",
+        "ALTER TABLE bare DROP PRIMARY KEY",
+        "INSERT INTO bare (n, ts) VALUES (1, '2020-01-01 01:00'), (2, '2020-01-01 15:00')",
+        "UPDATE bare SET n = n + 10",
+        "SET time_zone = '+00:00'",
+        "DELETE FROM bare WHERE n = 12",
+    ];
+    sql::run(&mut client, &unreplayable).await?;
+    for write in ["DELETE FROM bare", "UPDATE bare SET n = 0", "UPDATE t SET n = shift()"] {
+        ensure!(sql::error_of(&mut client, write).await? == 1235, "{write}");
+    }
+    require_equal_replicas(&cluster, "writes without a key").await?;
+
     ensure!(sql::error_of(&mut client, "UPDATE t SET id = 1").await? == 1062);
     ensure!(sql::rows(&mut client, "SHOW WARNINGS").await?.len() == 1);
     sql::run(&mut client, &["START TRANSACTION READ ONLY"]).await?;

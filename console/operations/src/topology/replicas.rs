@@ -213,7 +213,7 @@ impl Topology {
                 self.join_replica(name, &address).await?;
             }
             (true, Some(_)) | (false, None) => {
-                let message = "specify either local or the address of a running server";
+                let message = "specify either --local or the address of a running server";
                 return Err(OperationError::usage(message));
             }
         }

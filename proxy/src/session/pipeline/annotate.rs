@@ -75,6 +75,10 @@ impl Session {
                 Some((&mut plan, note.as_ref())),
             )?;
         }
+        if note.as_ref().is_some_and(|it| it.logs_time_zone) {
+            super::time_zone_log::require_fixed_zone(template, input.catalog)
+                .map_err(PlanObstacle::Refused)?;
+        }
         let scattered = matches!(&plan, Plan::Scatter(_));
         let lookup = scattered.then(|| template.lookup(input)).flatten();
         let plain = lookup.is_none();

@@ -1,8 +1,8 @@
 //! Decides which writes call the procedure of [`shardline_model::time_zone_log`].
 
 use super::{planned::AnnotatedPlan, unlocked_reads::shards_of};
-use crate::{execute::Executor, session::Session};
-use shardline_model::catalog::Catalog;
+use crate::{error::SqlError, execute::Executor, session::Session};
+use shardline_model::{catalog::Catalog, replay};
 use shardline_router::template::{BindInput, Template};
 
 /// Whether MySQL's replicas need the session's time zone to apply what the statement writes.
@@ -15,6 +15,20 @@ pub(super) fn is_needed(session: &Session, template: &Template, input: &BindInpu
     let effects = session.all_effects(template, input.sql, input.catalog);
     let indirect = effects.into_iter().flat_map(|it| it.related.iter().chain(&it.colocated));
     direct.chain(indirect).any(|table| table.depends_on_time_zone())
+}
+
+/// Fails if a function may change the zone after it is logged.
+pub(super) fn require_fixed_zone(template: &Template, catalog: &Catalog) -> Result<(), SqlError> {
+    let mut assigned = template.side_effects().into_iter().flat_map(|it| &it.system_variables);
+    if !assigned.any(|name| name.eq_ignore_ascii_case("time_zone")) || !replay::is_in_use(catalog) {
+        return Ok(());
+    }
+    let reason = "a function of this statement sets time_zone, so a replica would compute other \
+                  values for the generated columns that it writes";
+    Err(SqlError::not_supported(
+        reason,
+        "use CONVERT_TZ(), or call the function before the statement",
+    ))
 }
 
 /// Omits the call for a nontransactional table. The procedure writes an InnoDB table, and with GTIDs no
