@@ -1,5 +1,7 @@
 //! What backups must know about storage engines.
 
+use shardline_syntax::ddl::ShownTable;
+
 /// Engines whose rows belong to other tables or servers, in upper case.
 pub(crate) const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
 
@@ -14,4 +16,10 @@ pub(crate) fn advice(code: u16) -> &'static str {
         }
         _ => "",
     }
+}
+
+/// Whether a table accepts no AUTO_INCREMENT value below its counter. Its rows must be loaded in their
+/// order, into a table without a counter.
+pub(crate) fn needs_ascending_ids(table: &ShownTable<'_>) -> bool {
+    table.has_engine("ARCHIVE")
 }

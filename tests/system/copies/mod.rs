@@ -7,6 +7,7 @@ mod ambiguous_keys;
 mod assignments;
 mod backup;
 mod defaults;
+mod engines;
 mod import;
 mod imported_ddl;
 mod json_types;

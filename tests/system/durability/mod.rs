@@ -48,7 +48,7 @@ mod rebuilds;
 mod recovered_moves;
 mod recovery_time;
 mod replayed_ddl;
-mod restarted_history;
+pub(crate) mod restarted_history;
 mod restore;
 mod saved_rows;
 mod server_defaults;

@@ -8,7 +8,7 @@ use shardline_tests::{
 };
 use std::{ffi::OsString, path::Path};
 
-pub(super) async fn wait_until_archived(archive: &Path) -> Result<()> {
+pub(crate) async fn wait_until_archived(archive: &Path) -> Result<()> {
     let now_ms = (shardline_base::unix_s() + 1) * 1_000;
     wait::until("the archive has caught up", HANG, || async {
         ensure!(RecoveryPlan::find(archive, None)?.at_ms() >= now_ms);

@@ -111,16 +111,32 @@ impl Loader {
     async fn run(self: Arc<Self>, pool: InsertPool) -> Result<(), OperationError> {
         let applier = pool.applier();
         loop {
-            self.progress.check()?;
-            let next = self.parts.lock().pop_front();
-            let Some((number, (table, part))) = next else { return Ok(()) };
-            let read = self.read(&part, &mut FileWriter::new(&applier, &self.tables[table])).await;
-            // Also after an error, so that no statement overtakes a retry.
-            read.and(applier.wait().await).inspect_err(|_| self.parts.lock().clear())?;
-            if let Some(checkpoint) = &self.checkpoint {
-                checkpoint.save(&self.target, &self.kept.manifest.id, Some(number)).await;
+            let parts = self.next_parts();
+            if parts.is_empty() {
+                return Ok(());
+            }
+            for (number, (table, part)) in parts {
+                self.progress.check()?;
+                let read =
+                    self.read(&part, &mut FileWriter::new(&applier, &self.tables[table])).await;
+                // Also after an error, so that no statement overtakes a retry.
+                read.and(applier.wait().await).inspect_err(|_| self.parts.lock().clear())?;
+                if let Some(checkpoint) = &self.checkpoint {
+                    checkpoint.save(&self.target, &self.kept.manifest.id, Some(number)).await;
+                }
             }
         }
+    }
+
+    /// Takes one file, or all those of a table that must be loaded in order.
+    fn next_parts(&self) -> Vec<(usize, (usize, PartEntry))> {
+        let mut parts = self.parts.lock();
+        let Some(&(_, (table, _))) = parts.front() else { return Vec::new() };
+        let is_ordered =
+            crate::engines::needs_ascending_ids(&self.tables[table].entry.definition());
+        let count =
+            if is_ordered { parts.iter().take_while(|(_, it)| it.0 == table).count() } else { 1 };
+        parts.drain(..count).collect()
     }
 
     async fn read(

@@ -24,7 +24,10 @@ use super::{
     target::Target,
     zones,
 };
-use crate::{empty_geometry, engines::REMOTE_ENGINES};
+use crate::{
+    empty_geometry,
+    engines::{REMOTE_ENGINES, needs_ascending_ids},
+};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
@@ -375,11 +378,14 @@ async fn define(
                 let bytes = table.content.rows.saturating_mul(1 << 16);
                 session
                     .run(&format!(
-                        "SET max_heap_table_size = GREATEST(@@global.max_heap_table_size, {bytes})"
+                        "SET max_heap_table_size = CAST(GREATEST(@@global.max_heap_table_size, {bytes}) AS UNSIGNED)"
                     ))
                     .await?;
             }
             let mut create = adapt_create_table(table, &manifest.shards, &shards);
+            if table.content.rows > 0 && needs_ascending_ids(&table.definition()) {
+                create = ShownTable::parse(&create).without_counter();
+            }
             if is_mariadb {
                 create = ShownTable::parse(&create).for_mariadb();
             }

@@ -92,11 +92,13 @@ pub(super) async fn dump_table(
 
     let mut batch = Vec::new();
     let mut batch_bytes = 0;
+    let mut is_empty = matches!(table.rows, Rows::All);
     while let Some(row) =
         snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?
     {
         batch_bytes += row.len() + row.iter().flatten().map(|value| value.len()).sum::<usize>();
         batch.push(writer.encode(&row).await?);
+        is_empty = false;
         if batch_bytes >= BATCH_BYTES {
             writer.write(std::mem::take(&mut batch)).await?;
             batch_bytes = 0;
@@ -112,6 +114,17 @@ pub(super) async fn dump_table(
     }
     if let Some(columns) = failing {
         sink.execute(columns.add.as_bytes()).await?;
+    }
+    let shown = ShownTable::parse(&schema.create);
+    if let Some(next) =
+        shown.next_id().filter(|_| is_empty && crate::engines::needs_ascending_ids(&shown))
+    {
+        let alter = format!(
+            "ALTER TABLE {} AUTO_INCREMENT = {next}{}",
+            schema.qualified(),
+            shown.kept_defaults()
+        );
+        sink.execute(alter.as_bytes()).await?;
     }
 
     // An instant ALTER can give a column's name to another, without an error for the snapshot.

@@ -4,7 +4,7 @@ use super::{
     mismatched_keys, programs,
     source::{Source, texts},
 };
-use crate::engines::REMOTE_ENGINES;
+use crate::engines::{REMOTE_ENGINES, needs_ascending_ids};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
@@ -129,6 +129,9 @@ impl Schema {
             for key in deferred.iter().filter(|key| std::ptr::eq(key.child, table)) {
                 let shown = ShownTable::parse(&create);
                 create = shown.without(|it| shown.line(it) == key.line);
+            }
+            if needs_ascending_ids(&ShownTable::parse(&create)) {
+                create = ShownTable::parse(&create).without_counter();
             }
             statements.push(format!("USE {}", quote_identifier(&table.database)));
             let (create, rename) = ShownTable::parse(&create).defer_long_name(&table.name);
