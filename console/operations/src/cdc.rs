@@ -207,7 +207,7 @@ impl ControlPlane {
         if !catalog.schema_changes.is_empty()
             || catalog.shards.keys().any(|it| catalog.is_joining(*it))
         {
-            let message = "a schema change is running, or a shard is joining";
+            let message = "a schema change or a new shard is not finished; SHOW JOBS lists it";
             return Err(OperationError::precondition("busy", message)
                 .hint("retry when it has ended; see `shardline job list`"));
         }

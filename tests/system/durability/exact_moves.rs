@@ -125,3 +125,27 @@ async fn a_resharded_table_reuses_no_deleted_id() -> Result<()> {
     }
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn concurrent_reshards_each_get_their_global_index() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d"]).await?;
+        let mut reshards = tokio::task::JoinSet::new();
+        let mut clients = Vec::new();
+        for name in ["a", "b", "c"] {
+            let mut client = cluster.connect().await?;
+            let create =
+                format!("CREATE TABLE d.{name} (id INT PRIMARY KEY, k INT) SHARD BY HASH (id)");
+            sql::run(&mut client, &[create]).await?;
+            clients.push((name, client));
+        }
+        for (name, mut client) in clients {
+            let reshard = [format!("ALTER TABLE d.{name} SHARD BY HASH (k)")];
+            reshards.spawn(async move { sql::run(&mut client, &reshard).await });
+        }
+        reshards.join_all().await.into_iter().collect()
+    }
+}

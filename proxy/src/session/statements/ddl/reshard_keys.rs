@@ -25,16 +25,20 @@ use shardline_model::{
     details::{ROW_ID, ROW_ID_DEFAULT},
     global_index::GlobalIndex,
     id::TableId,
+    reserved_names::INDEX_PREFIX,
     schema::ApplyDetection,
     sql::{quote_identifier, quote_string},
     table_definition::TableSharding,
 };
 use shardline_router::plan::TableName;
 use shardline_syntax::ddl::{Key, ShownTable};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// A table of this size needs no [`row_id::lookup_index`].
 const SCANNED_ROWS_MAX: u64 = 1_000;
+/// How often a name for an index table is chosen, and the pause in between.
+const NAME_ATTEMPTS_MAX: u32 = 100;
+const NAME_PAUSE: Duration = Duration::from_millis(20);
 
 /// Changes a scratch catalog so that a reshard is validated as it will be after [`prepare`].
 pub(super) fn assume_prepared(catalog: &mut Catalog, table: TableId) {
@@ -221,8 +225,19 @@ async fn make_global(
     let (table, _) = definition_text(shared, name).await?;
     let catalog = || Catalog::clone(&shared.meta.catalog());
     let index = GlobalIndex { filling: true, ..global_index::described(&table, key, shard_key)? };
-    if catalog().global_index(&table, &key.name).is_none() {
-        make(shared, global_index::added(&catalog(), &table, index.clone())?).await?;
+    let mut attempts = 0;
+    while catalog().global_index(&table, &key.name).is_none() {
+        attempts += 1;
+        match make(shared, global_index::added(&catalog(), &table, index.clone())?).await {
+            // An index of another table has taken the name of the index table.
+            Err(error)
+                if attempts < NAME_ATTEMPTS_MAX && error.message_text().contains(INDEX_PREFIX) =>
+            {
+                tokio::time::sleep(NAME_PAUSE).await;
+            }
+            Err(error) => return Err(error),
+            Ok(()) => break,
+        }
     }
     if catalog().global_index(&table, &key.name).is_some_and(|index| index.filling) {
         make(shared, global_index::filled(&catalog(), name, &key.name)?).await?;
