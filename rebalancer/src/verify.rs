@@ -15,13 +15,16 @@ use crate::{
 };
 use shardline_codec::definition::TableSchema;
 use shardline_replicate::verify::{
-    Replication, Verifier, differing_element, row_hash,
+    Replication, Verifier, differing_element, programs, row_hash,
     virtual_index::{REMEDY, find_local_index},
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// How often a differing row is copied again.
 const REPAIRS_MAX: u32 = 7;
+/// How often triggers are compared, and the pause in between. A new one reaches one server at a time.
+const PROGRAM_CHECKS: u32 = 5;
+const PROGRAM_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of differing rows reported.
 pub const DIFFERENCES_MAX: usize = 100;
 
@@ -117,6 +120,7 @@ where
             );
             return Err(MoveError::Row { table: table.name.clone(), reason });
         }
+        compare_triggers(&mut servers.sender, &mut servers.receiver, table).await?;
         if let Some(problem) = find_local_index(&mut servers.sender, &schema, usize::MAX).await? {
             return Err(MoveError::Row {
                 table: table.name.clone(),
@@ -173,4 +177,30 @@ async fn compare_definitions(
         "{element} is defined differently on the two servers; correct it, then resume the job"
     );
     Err(MoveError::Row { table: table.name.clone(), reason })
+}
+
+/// Fails if a write of a row would have other effects on the receiver.
+async fn compare_triggers(
+    sender: &mut Session,
+    receiver: &mut Session,
+    table: &Table,
+) -> Result<(), MoveError> {
+    let (database, name) = (&table.definition.database, &table.definition.table);
+    let mut checks = 0;
+    loop {
+        let (wanted, found) =
+            tokio::join!(programs::read(sender, database), programs::read(receiver, database));
+        let [wanted, found] = [wanted?, found?].map(|it| programs::fired_by(&it, name));
+        // Triggers sort after routines, which a missing trigger does not call.
+        let Some(differing) = wanted.symmetric_difference(&found).last() else { return Ok(()) };
+        checks += 1;
+        if checks == PROGRAM_CHECKS {
+            let reason = format!(
+                "{} {} differs between the two servers; cancel the job, and create it again through a proxy",
+                differing.kind, differing.name
+            );
+            return Err(MoveError::Row { table: table.name.clone(), reason });
+        }
+        tokio::time::sleep(PROGRAM_PAUSE).await;
+    }
 }

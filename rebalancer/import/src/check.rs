@@ -154,7 +154,7 @@ impl Importer {
             Checked { is_mariadb: source.family() == Family::Mariadb, ..Checked::default() };
         if settings::check(&sides, (&mut source, &mut cluster), settings, &mut checked).await? {
             let (mut source, catalog) = (sides.source.open().await?, self.fresh_catalog().await?);
-            let dialect = cluster.dialect().await?;
+            let dialect = cluster.dialect(&mut source).await?;
             schema::check(&mut source, (catalog, &dialect), settings, options, &mut checked)
                 .await?;
         }

@@ -1,5 +1,6 @@
 //! Edits a definition from one server so that another accepts it: its collations and SQL modes. No I/O.
 
+use crate::default_collations::ChangedDefaults;
 use shardline_binlog::Family;
 use shardline_codec::object::DefinitionEntry;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
@@ -27,6 +28,10 @@ const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 pub(crate) struct Dialect {
     pub(crate) family: Family,
     pub(crate) collations: BTreeSet<String>,
+    /// Where the cluster's default collations are not those of its source.
+    pub(crate) changed_defaults: ChangedDefaults,
+    /// Whether no collation may change. Between the families, those of columns do too.
+    pub(crate) keeps_collations: bool,
 }
 
 /// Tokenizes a statement that a server has accepted, including all its executable comments.
@@ -81,7 +86,12 @@ mod tests {
     #[test]
     fn only_collations_are_edited() {
         let collations = ["utf8mb4_uca1400_nopad_ai_ci".to_owned()].into();
-        let dialect = Dialect { family: Family::Mariadb, collations };
+        let dialect = Dialect {
+            family: Family::Mariadb,
+            collations,
+            changed_defaults: Default::default(),
+            keeps_collations: true,
+        };
         assert_eq!(
             dialect.adapt("x COLLATE=utf8mb4_0900_ai_ci COMMENT 'utf8mb4_0900_ai_ci'", ""),
             "x COLLATE=utf8mb4_uca1400_nopad_ai_ci COMMENT 'utf8mb4_0900_ai_ci'"

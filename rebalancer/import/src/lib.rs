@@ -13,6 +13,7 @@ mod row_text;
 mod shape;
 
 mod accounts;
+mod default_collations;
 mod definers;
 mod dialect;
 mod objects;
@@ -51,10 +52,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A difference within the cluster, which reading a table through a proxy does not show.
 #[derive(Clone, Debug)]
 pub struct Inconsistency {
-    /// The table's database.
+    /// The object's database.
     pub database: String,
-    /// The table's name.
-    pub table: String,
+    /// The object's name.
+    pub name: String,
+    /// `table`, `trigger`, `function`, `procedure` or `view`.
+    pub kind: String,
     /// What differs.
     pub problem: String,
 }

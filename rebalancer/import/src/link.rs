@@ -66,7 +66,7 @@ impl Link {
         if target.side == Side::Source {
             take_over(&mut target, job.id).await?;
         }
-        let dialect = target.dialect().await?;
+        let dialect = target.dialect(&mut origin).await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
         Ok(Self {
             sides,

@@ -5,7 +5,7 @@
 //! triggers while it follows, as it would fire them for changes that include their effects.
 
 use crate::{
-    definers,
+    default_collations, definers,
     dialect::Dialect,
     error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
@@ -35,6 +35,11 @@ pub(crate) const KINDS: [ObjectKind; 6] = {
 impl ObjectKind {
     pub(crate) fn word(self) -> &'static str {
         ["sequence", "function", "procedure", "view", "trigger", "event"][self as usize]
+    }
+
+    /// The kind with this [`Self::word`].
+    pub(crate) fn named(word: &str) -> Option<Self> {
+        KINDS.into_iter().find(|it| it.word() == word)
     }
 }
 
@@ -217,6 +222,11 @@ pub(crate) async fn sync(
         for (kind, name, _) in missing {
             let created = async {
                 let mut object = origin.object(kind, &name).await?;
+                if let Some(change) =
+                    dialect.changed_in_program(&object).filter(|_| dialect.keeps_collations)
+                {
+                    return Ok(Err(format!("{change}; {}", default_collations::REMEDY)));
+                }
                 match target.side {
                     Side::Source => {
                         await_definer(&mut object, origin, meta).await?;
@@ -226,11 +236,12 @@ pub(crate) async fn sync(
                         definers::for_cluster(&mut object, origin, &meta.catalog(), job.id)
                     }
                 }
-                target.create_object(&object, dialect).await
+                target.create_object(&object, dialect).await.map(Ok)
             };
             match created.await {
-                Ok(true) => {}
-                Ok(false) => job.note(definer_note(kind, &name)),
+                Ok(Ok(true)) => {}
+                Ok(Ok(false)) => job.note(definer_note(kind, &name)),
+                Ok(Err(reason)) => rejected.push((kind, name, reason)),
                 Err(error) if error.is_rejection() => {
                     rejected.push((kind, name, error.to_string()))
                 }

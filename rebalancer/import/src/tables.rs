@@ -145,7 +145,8 @@ impl Server {
         shape.map_err(|why| blocked(why.to_string()))
     }
 
-    pub(crate) async fn dialect(&mut self) -> Result<Dialect> {
+    /// Returns what this server accepts of the definitions of `origin`.
+    pub(crate) async fn dialect(&mut self, origin: &mut Server) -> Result<Dialect> {
         let mut names =
             self.texts("SELECT collation_name FROM information_schema.collations").await?;
         if self.family() == Family::Mariadb
@@ -156,7 +157,15 @@ impl Server {
             names = self.texts(sql).await?;
         }
         let collations = names.into_iter().map(|[name]| name).collect();
-        Ok(Dialect { family: self.family(), collations })
+        // A rollback returns definitions to the server that they came from.
+        let changed_defaults = match self.side {
+            shardline_model::import::Side::Cluster => {
+                crate::default_collations::read(origin, self).await?
+            }
+            shardline_model::import::Side::Source => Default::default(),
+        };
+        let keeps_collations = origin.family() == self.family();
+        Ok(Dialect { family: self.family(), collations, changed_defaults, keeps_collations })
     }
 }
 

@@ -6,9 +6,9 @@
 mod row_contents;
 
 use crate::{
-    Inconsistency,
+    Inconsistency, default_collations,
     error::{ImportError, Result},
-    job::{self, DifferingRow, LISTED_MAX, Name, Verification},
+    job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
     server::Server,
     shape::Shape,
@@ -22,6 +22,7 @@ use shardline_replicate::{
     verify::{
         DifferenceKind, Replication, Verifier, differing_column, has_same_foreign_keys,
         missing_constraint,
+        programs::{self, Programs},
         virtual_index::{REMEDY, find_local_index},
     },
 };
@@ -70,7 +71,15 @@ impl Link {
         force: bool,
         tracker: &mut Tracker,
     ) -> Result<()> {
-        if force { Ok(()) } else { Box::pin(self.verify(false, tracker)).await }
+        if force {
+            return Ok(());
+        }
+        // A statement that raises suspicion must not be found only during the verification.
+        self.catch_up(tracker).await?;
+        self.sync_objects(tracker).await?;
+        let repairs = tracker.job.checkpoint.is_suspect
+            && self.target.side != shardline_model::import::Side::Source;
+        Box::pin(self.verify(repairs, tracker)).await
     }
 
     /// Compares all tables, and with `repairs`, makes the target equal.
@@ -94,6 +103,7 @@ impl Link {
                     .map_err(|it| it.during(format!("verify {name}")))?;
             }
             if self.target.side == shardline_model::import::Side::Cluster {
+                Box::pin(self.replace_differing_programs(tracker)).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
             }
             Ok(())
@@ -109,8 +119,37 @@ impl Link {
         Ok(())
     }
 
+    /// Creates the programs again whose bodies are not the origin's. That is no reason to stop, since a
+    /// body may have been adapted to the target.
+    async fn replace_differing_programs(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let has_other_version = self.has_other_version();
+        let comparable = |all: Programs| {
+            let all = all.into_iter().map(|mut it| {
+                // Versions differ in their SQL modes, and in how they print views.
+                if has_other_version {
+                    it.sql_mode.clear();
+                    it.body.retain(|_| it.kind != "view");
+                }
+                it
+            });
+            Programs::from_iter(all)
+        };
+
+        let job = &mut tracker.job;
+        for database in &job.settings.databases {
+            let wanted = comparable(programs::read(&mut self.origin, database).await?);
+            let found = comparable(programs::read(&mut self.target, database).await?);
+            for program in wanted.symmetric_difference(&found) {
+                let name = Name(database.clone(), program.name.clone());
+                job.checkpoint.stale.extend(ObjectKind::named(&program.kind).map(|it| (it, name)));
+                job.checkpoint.has_stale_list = true;
+            }
+        }
+        self.sync_objects(tracker).await
+    }
+
     /// A proxy reads one shard's definition and one copy of a broadcast table, and a scan uses no
-    /// global index. This compares the others with them.
+    /// global index and no shard key. This compares the others with them.
     async fn verify_shards(
         &mut self,
         repairs: bool,
@@ -120,8 +159,17 @@ impl Link {
         let found = self.find_inconsistencies(tracker).await?;
         let mut remaining = Vec::new();
         if repairs && !found.is_empty() {
-            let tables = BTreeSet::from_iter(found.iter().map(Inconsistency::name));
-            self.copy_anew(&Vec::from_iter(tables), tracker).await?;
+            let mut tables = BTreeSet::new();
+            for one in &found {
+                match ObjectKind::named(&one.kind) {
+                    Some(kind) => self.target.drop_object(kind, &one.name()).await?,
+                    None => drop(tables.insert(one.name())),
+                }
+            }
+            if !tables.is_empty() {
+                self.copy_anew(&Vec::from_iter(tables), tracker).await?;
+            }
+            self.replace_differing_programs(tracker).await?;
             remaining = self.find_inconsistencies(tracker).await?;
         }
         let mut add = |it: &Inconsistency, is_repaired| {
@@ -169,6 +217,12 @@ impl Link {
             && let Some(problem) = find_local_index(&mut self.origin, schema, usize::MAX).await?
         {
             return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));
+        }
+        if let Some(schema) = &wanted
+            && let Some(change) = self.dialect.changed_in_table(&schema.create)
+            && self.dialect.keeps_collations
+        {
+            return Err(ImportError::Blocked(format!("{change}; {}", default_collations::REMEDY)));
         }
         // The families differ in which checks they add and enforce.
         let has_same_family = self.origin.family() == self.target.family();
@@ -332,7 +386,7 @@ fn condition(shape: &Shape, key: &Key) -> String {
 
 impl Inconsistency {
     fn name(&self) -> Name {
-        Name(self.database.clone(), self.table.clone())
+        Name(self.database.clone(), self.name.clone())
     }
 }
 

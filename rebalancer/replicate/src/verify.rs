@@ -3,6 +3,7 @@
 //! has applied everything that was committed when it was read.
 
 mod definition;
+pub mod programs;
 mod row_hash;
 pub mod virtual_index;
 

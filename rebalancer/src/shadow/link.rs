@@ -34,7 +34,10 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
 };
 use shardline_mysql::account::Endpoint;
-use shardline_replicate::verify::virtual_index::{SAMPLE_ROWS, is_from_other_zone};
+use shardline_replicate::verify::{
+    programs,
+    virtual_index::{SAMPLE_ROWS, is_from_other_zone},
+};
 use shardline_replicate::{checkpoint::CopyProgress, chunk::KeyedTable, copy::Copier};
 use std::{
     collections::BTreeSet,
@@ -283,17 +286,37 @@ impl ShardLink {
     }
 
     /// Reads the definitions of the table and of its unused version, in a form that shards can compare.
+    /// Fails if that version has a trigger.
     pub(crate) async fn definitions(
         &mut self,
         direction: Direction,
     ) -> Result<[BTreeSet<String>; 2], MoveError> {
         let mut session = self.take_session().await?;
+        let [_, (database, unused)] = table_names(&self.job, direction);
+        let programs = programs::read(&mut session, &database).await?;
+        if let Some(trigger) = programs.iter().find(|it| it.table == unused) {
+            let reason = format!(
+                "its shadow table has the trigger {}; drop that, then resume the job",
+                trigger.name
+            );
+            return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
+        }
+
         let mut both: [BTreeSet<String>; 2] = Default::default();
         for (lines, (database, name)) in both.iter_mut().zip(table_names(&self.job, direction)) {
             *lines = session.read_table(&database, &name).await?.comparable_lines();
         }
         self.session = Some(session);
         Ok(both)
+    }
+
+    /// Reads the table's triggers.
+    pub(crate) async fn triggers(&mut self) -> Result<programs::Programs, MoveError> {
+        let mut session = self.take_session().await?;
+        let mut triggers = programs::read(&mut session, &self.job.table.database).await?;
+        triggers.retain(|it| it.table == self.job.table.name);
+        self.session = Some(session);
+        Ok(triggers)
     }
 
     pub(crate) fn is_verified(&self) -> bool {

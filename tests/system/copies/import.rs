@@ -220,11 +220,19 @@ mod slow {
         }
 
         let mut server = cluster.connect_shard("s2").await?;
+        let id = sql::value(&mut server, "SELECT MIN(id) FROM d.account").await?;
+        sql::run(&mut server, &[format!("DELETE FROM d.account WHERE id = {id}")]).await?;
+        let misplace = format!("INSERT INTO d.account (id, number) VALUES ({id}, {id})");
+        sql::run(&mut cluster.connect_shard("s1").await?, &[misplace]).await?;
+        let message = import.ends_with(1, cutover).await?;
+        ensure!(message.contains("rows or definitions differ"), "{message}");
+        import.ends_with(0, "verify 1 --repair").await?;
+
         let index = sql::value(&mut server, "SHOW TABLES FROM d LIKE '\\_%'").await?;
-        sql::run(&mut server, &[format!("RENAME TABLE d.{index} TO d.aside")]).await?;
+        sql::run(&mut server, &[format!("RENAME TABLE d.{index} TO _shardline.aside")]).await?;
         let message = import.ends_with(1, cutover).await?;
         ensure!(message.contains("cannot compare the shards: d.account"), "{message}");
-        sql::run(&mut server, &[format!("RENAME TABLE d.aside TO d.{index}")]).await?;
+        sql::run(&mut server, &[format!("RENAME TABLE _shardline.aside TO d.{index}")]).await?;
         import.ends_with(0, cutover).await.map(drop)
     }
 }

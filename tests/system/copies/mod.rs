@@ -6,6 +6,7 @@ pub(crate) mod hostile;
 mod ambiguous_keys;
 mod assignments;
 mod backup;
+mod damaged_programs;
 mod defaults;
 mod engines;
 mod import;

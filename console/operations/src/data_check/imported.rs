@@ -10,7 +10,11 @@ use shardline_admin::error::OperationError;
 use shardline_backup::logical::session::Session;
 use shardline_import::Inconsistency;
 use shardline_model::catalog::{Catalog, Table, TableKind};
-use std::{collections::BTreeMap, time::Duration};
+use shardline_replicate::verify::programs;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 /// Attempts to check one object, and the pause in between. A schema change interrupts a check.
 const ATTEMPTS_MAX: u32 = 3;
@@ -25,11 +29,12 @@ fn tables_of<'c>(catalog: &'c Catalog, databases: &[String]) -> Vec<&'c Table> {
 }
 
 fn inconsistency(table: &Table, problem: String) -> Inconsistency {
-    Inconsistency { database: table.database.clone(), table: table.name.clone(), problem }
+    let Table { database, name, .. } = table;
+    Inconsistency { database: database.clone(), name: name.clone(), kind: "table".into(), problem }
 }
 
 impl ControlPlane {
-    /// Returns the tables of these databases whose definitions differ between shards.
+    /// Returns the tables and programs of these databases whose definitions differ between shards.
     pub(crate) async fn compare_shards(
         &self,
         databases: &[String],
@@ -51,10 +56,41 @@ impl ControlPlane {
                 }
             }
         }
+        for database in databases {
+            found.extend(self.compare_programs(&catalog, database).await?);
+        }
         Ok(found)
     }
 
-    /// Returns those whose broadcast copies or global indexes are wrong, or else why one of them
+    async fn compare_programs(
+        &self,
+        catalog: &Catalog,
+        database: &str,
+    ) -> Result<Vec<Inconsistency>, OperationError> {
+        let (mut first, mut found) = (None, Vec::new());
+        for shard in catalog.shards.values().filter(|it| !catalog.is_joining(it.id)) {
+            let mut session = Session::on_server(&shard.primary, &self.account).await?;
+            let version = session.texts("SELECT VERSION()").await?;
+            let own = programs::read(&mut session, database).await?;
+            let (other, other_version, wanted) =
+                first.get_or_insert((&shard.name, version.clone(), own.clone()));
+
+            // Versions print views differently.
+            let differing = wanted.symmetric_difference(&own);
+            let differing = differing.filter(|it| it.kind != "view" || version == *other_version);
+            for (kind, name) in BTreeSet::from_iter(differing.map(|it| (&it.kind, &it.name))) {
+                found.push(Inconsistency {
+                    database: database.to_owned(),
+                    name: name.clone(),
+                    kind: kind.clone(),
+                    problem: format!("the {kind}'s definition on {other} and on {}", shard.name),
+                });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns the tables whose placement, broadcast copies or global indexes are wrong, or else why one of them
     /// could not be checked.
     pub(crate) async fn compare_copies(
         &self,
@@ -63,8 +99,14 @@ impl ControlPlane {
         let catalog = self.catalog();
         let mut found = Vec::new();
         for table in tables_of(&catalog, databases) {
-            let copies =
-                (table.kind == TableKind::Broadcast).then_some(Subject::Broadcast(table.id));
+            let copies = match table.kind {
+                TableKind::Broadcast => Some(Subject::Broadcast(table.id)),
+                // A move has rows on two shards, and verifies them itself.
+                _ if catalog.is_moving(table) => None,
+                TableKind::Sharded(_) | TableKind::Single { .. } => {
+                    Some(Subject::Ownership(table.id))
+                }
+            };
             let indexes =
                 catalog.global_indexes_of(table.id).map(|it| Subject::GlobalIndex(it.table));
             for subject in Vec::from_iter(copies.into_iter().chain(indexes)) {

@@ -29,6 +29,7 @@ use shardline_router::lexer::charset::is_allowed_for_clients;
 use shardline_router::{
     clause,
     lexer::{Lexer, SqlMode},
+    plan::{Ddl, DdlKind, Plan, ShardingClause},
     router::{Router, RouterConfig, Scratch},
     rule, utf8_literal,
     view::SessionView,
@@ -95,12 +96,15 @@ pub(super) async fn check(
                 table.create = schema.create;
             }
         }
-        if let Err(reason) = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before)
-        {
+        if let Some(change) = dialect.changed_in_table(&table.create) {
+            report_collation(&format!("table {name}"), &change, dialect, report);
+        }
+        let declared = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before);
+        if let Err(reason) = &declared {
             let message = format!("{name} cannot be imported: {reason}.");
             report.add(Obstacle, "table", message, "Change the table's definition.");
         }
-        if let Err(reason) = create(&table, &mut catalog) {
+        if let Err(reason) = create(&table, declared.ok().flatten(), &mut catalog) {
             report.add(
                 Obstacle,
                 "rule",
@@ -283,16 +287,35 @@ fn check_table(
     }
 }
 
-/// Adds a table to the catalog under its rule. The error says why that is impossible.
-fn create(table: &SourceTable, catalog: &mut Catalog) -> Result<(), String> {
+fn report_collation(object: &str, change: &str, dialect: &Dialect, report: &mut Report) {
+    let message = format!("The {object} would compare strings differently: {change}.");
+    let severity = if dialect.keeps_collations { Obstacle } else { Warning };
+    report.add(
+        severity,
+        "character_set",
+        message,
+        format!("First {}.", crate::default_collations::REMEDY),
+    );
+}
+
+/// Adds a table to the catalog under the clause in its comment, or else its rule. The error says why
+/// that is impossible.
+fn create(
+    table: &SourceTable,
+    declared: Option<ShardingClause>,
+    catalog: &mut Catalog,
+) -> Result<(), String> {
     let (Name(database, name), mut definition) = (&table.listed.name, table.definition.clone());
     if !catalog.databases.contains_key(database) || catalog.table(database, name).is_some() {
         return Ok(());
     }
     let mut placed = TableSharding::Single { shard: None };
-    if let Some(found) = catalog.rule_for(database, name) {
-        let clause =
-            sharding::in_database(rule::parse(&found.clause).map_err(|it| it.reason)?, database);
+    let clause = match (declared, catalog.rule_for(database, name)) {
+        (None, Some(found)) => Some(rule::parse(&found.clause).map_err(|it| it.reason)?),
+        (declared, _) => declared,
+    };
+    if let Some(clause) = clause {
+        let clause = sharding::in_database(clause, database);
         placed = sharding::sharding_from_clause(&clause, &definition.columns, catalog)
             .map_err(|it| it.message_text().to_string())?;
     }
@@ -386,6 +409,9 @@ async fn check_objects(
                     "Change or drop it.",
                 );
             }
+            if let Some(change) = dialect.changed_in_program(&object) {
+                report_collation(&format!("{word} {name}"), &change, dialect, report);
+            }
             if !settings.follows_only && reads_client_account(&object) {
                 let message = format!(
                     "The {word} {name} calls USER(), which is the import's account in statements \
@@ -454,16 +480,22 @@ fn plan(
     }
     let sql_mode = SqlMode::parse(object.sql_mode())
         .map_err(|mode| format!("sql_mode {} is not supported", mode.0))?;
-    prepare(&object.definition.create, (&object.name.0, sql_mode), router, catalog)
+    prepare(&object.definition.create, (&object.name.0, sql_mode), router, catalog).map(drop)
 }
 
+/// Plans a `CREATE`, and returns the sharding clause of a table.
 fn prepare(
     sql: &str,
     (database, sql_mode): (&str, SqlMode),
     router: &Router,
     catalog: &Arc<Catalog>,
-) -> Result<(), String> {
+) -> Result<Option<ShardingClause>, String> {
     let view = SessionView { database: Some(database), sql_mode, ..SessionView::default() };
     let prepared = router.prepare(sql.as_bytes(), &view, catalog, &mut Scratch::new());
-    prepared.map(drop).map_err(|it| it.reason)
+    Ok(match prepared.map_err(|it| it.reason)?.constant_plan() {
+        Some(Plan::Ddl(Ddl { kind: DdlKind::CreateTable { sharding, .. }, .. })) => {
+            sharding.clone()
+        }
+        _ => None,
+    })
 }

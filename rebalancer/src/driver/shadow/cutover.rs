@@ -56,6 +56,7 @@ impl ShadowRun {
             self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
         let attachments = Arc::new(attachments);
         self.compare_definitions(direction).await?;
+        self.compare_triggers().await?;
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();
         let prepared = self.prepare_swap(one, (&catalog, &attachments), direction).await;
@@ -94,6 +95,26 @@ impl ShadowRun {
                 let reason = format!(
                     "its shadow table differs from that of shard {other} in \"{}\"; correct it, then resume the job",
                     line.trim()
+                );
+                return Err((
+                    at,
+                    crate::MoveError::Row { table: self.job.table.name.clone(), reason },
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a shard has a trigger that the first one lacks, since the cutover gives all shards the
+    /// triggers of that one.
+    async fn compare_triggers(&mut self) -> Result<(), ShardError> {
+        let found = all(join_all(self.links.iter_mut().map(|link| link.triggers())).await)?;
+        for (at, triggers) in found.iter().enumerate() {
+            if let Some(trigger) = triggers.difference(&found[0]).next() {
+                let other = self.driver.meta.catalog().shard_name(self.links[0].shard);
+                let reason = format!(
+                    "trigger {} is missing or different on shard {other}; correct it on the shard, then resume the job",
+                    trigger.name
                 );
                 return Err((
                     at,

@@ -1,0 +1,105 @@
+//! Finds definitions that name a character set without a collation. No server records which one they
+//! got, so they compare strings differently on a server with another default.
+
+use crate::{
+    dialect::{Dialect, tokens},
+    error::Result,
+    objects::Object,
+    server::Server,
+};
+use shardline_router::lexer::{TokenKind, Tokens};
+use std::collections::BTreeMap;
+
+/// The character sets whose default collation depends on the version or on settings.
+const CHARSETS: [&str; 5] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf32"];
+pub(crate) const REMEDY: &str = "name the collation in its definition, or give the shards the source's default \
+     (character_set_collations on MariaDB 11)";
+
+/// The default collations of a character set on the origin and on the target.
+#[derive(Clone, Debug)]
+pub(crate) struct ChangedDefault {
+    old: String,
+    new: String,
+}
+
+/// By character set.
+pub(crate) type ChangedDefaults = BTreeMap<&'static str, ChangedDefault>;
+
+pub(crate) async fn read(origin: &mut Server, target: &mut Server) -> Result<ChangedDefaults> {
+    let mut changed = ChangedDefaults::new();
+    for charset in CHARSETS {
+        let sql = format!("SELECT COLLATION(CONVERT(_latin1'' USING {charset}))");
+        let old = origin.value(&sql).await?.replace("utf8_", "utf8mb3_");
+        let new = target.value(&sql).await?.replace("utf8_", "utf8mb3_");
+        if old != new {
+            changed.insert(charset, ChangedDefault { old, new });
+        }
+    }
+    Ok(changed)
+}
+
+impl Dialect {
+    /// Describes the first collation that would change in an expression of a table. Those of its
+    /// columns are copied.
+    pub(crate) fn changed_in_table(&self, create: &str) -> Option<String> {
+        self.describe_change(&tokens(create.as_bytes(), "")?, 2)
+    }
+
+    /// The same for a view or a stored program.
+    pub(crate) fn changed_in_program(&self, object: &Object) -> Option<String> {
+        self.describe_change(&tokens(object.definition.create.as_bytes(), object.sql_mode())?, 0)
+    }
+
+    fn describe_change(&self, tokens: &Tokens<'_>, depth_min: usize) -> Option<String> {
+        uncollated(tokens, depth_min).into_iter().find_map(|charset| {
+            let ChangedDefault { old, new } = self.changed_defaults.get(charset)?;
+            Some(format!(
+                "it names {charset} without a collation, so it would use {new} instead of {old}"
+            ))
+        })
+    }
+}
+
+/// Returns the character sets of types and conversions that have no collation, within at least
+/// `depth_min` parentheses.
+fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let (mut found, mut depth) = (Vec::new(), 0_usize);
+    for at in 1..tokens.len() {
+        match tokens.kind(at) {
+            Some(TokenKind::LeftParen) => depth += 1,
+            Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        let is_charset = is_any(at - 1, &["USING", "CHARSET"])
+            || (is_any(at - 1, &["SET"]) && is_any(at.wrapping_sub(2), &["CHARACTER", "CHAR"]));
+        let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
+        let is_collated =
+            is_any(at + 1, &["COLLATE", "BINARY"]) || (is_closed && is_any(at + 2, &["COLLATE"]));
+        if is_charset && !is_collated && depth >= depth_min {
+            let name = String::from_utf8_lossy(tokens.text(at)).to_lowercase();
+            let name = name.trim_matches(['`', '\'', '"']);
+            let name = if name == "utf8" { "utf8mb3" } else { name };
+            found.extend(CHARSETS.into_iter().find(|it| *it == name));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn character_sets_without_a_collation_are_found() {
+        let found = |sql: &str, depth| uncollated(&tokens(sql.as_bytes(), "").unwrap(), depth);
+        assert_eq!(found("DECLARE a CHAR(9) CHARACTER SET utf8 DEFAULT ''", 0), ["utf8mb3"]);
+        assert_eq!(found("SELECT CAST(l AS CHAR CHARSET 'UTF8MB4') = s", 0), ["utf8mb4"]);
+        assert_eq!(found("CREATE TABLE t (g INT AS (convert(l using utf16) = s))", 2), ["utf16"]);
+        assert!(
+            found("CREATE TABLE t (s TEXT CHARSET utf8mb4) DEFAULT CHARSET=utf8mb4", 2).is_empty()
+        );
+        assert!(found("SELECT CONVERT(l USING utf8mb4) COLLATE utf8mb4_bin", 0).is_empty());
+        assert!(found("DECLARE a TEXT CHARSET utf8mb4 BINARY; SET utf8mb4 = 1", 0).is_empty());
+    }
+}
