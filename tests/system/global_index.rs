@@ -454,3 +454,42 @@ async fn a_unique_key_needs_no_shard_key() -> Result<()> {
     }
     Ok(())
 }
+
+mod slow {
+    use super::*;
+    use shardline_tests::wait;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn another_proxy_completes_all_indexes_of_a_statement_after_a_crash() -> Result<()> {
+        let mut cluster = start(2).await?;
+        let mut two = client(&cluster, 1).await?;
+        sql::run(&mut two, &["INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3)"]).await?;
+        cluster.proxies[0].process.kill().await?;
+        // The first two schema changes create the index tables.
+        let fault = ("SHARDLINE_FAULTS".into(), "schema.before_end=crash@3".into());
+        cluster.proxies[0].restart_in(vec![fault]).await?;
+        cluster.wait_proxy(0).await?;
+
+        let mut one = client(&cluster, 0).await?;
+        let killed = one.query_drop("ALTER TABLE t ADD UNIQUE (mail), ADD UNIQUE (n)").await;
+        ensure!(killed.is_err(), "the proxy did not crash");
+        wait::until("both indexes", Duration::from_secs(90), async || {
+            let catalog = cluster.catalog().await?;
+            let filled = catalog.global_indexes.values().filter(|index| !index.filling);
+            ensure!(filled.count() == 2 && catalog.schema_changes.is_empty(), "not yet");
+            Ok(())
+        })
+        .await?;
+
+        let copy = ["CREATE TABLE u LIKE t", "INSERT INTO u SELECT * FROM t FORCE INDEX (mail, n)"];
+        sql::run(&mut two, &copy).await?;
+        for row in ["(4, 'a', 4)", "(5, 'e', 1)"] {
+            let error = two.query_drop(format!("INSERT INTO u VALUES {row}")).await.err();
+            let is_duplicate =
+                matches!(&error, Some(mysql_async::Error::Server(it)) if it.code == 1062);
+            ensure!(is_duplicate, "{row}: {error:?}");
+        }
+        Ok(())
+    }
+}

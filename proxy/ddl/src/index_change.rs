@@ -151,18 +151,30 @@ pub fn filled(
 ) -> Result<SchemaChangeSpec, SqlError> {
     let table = catalog.table(&name.database, &name.table);
     let table = table.ok_or_else(|| SqlError::no_such_table(&name.database, &name.table))?;
-    let index = catalog.global_index(table, index).ok_or_else(missing)?;
-    let own = catalog.table_by_id(index.table).ok_or_else(missing)?;
-    let nothing = format!("DO 0 /* rows of {} for its index {} */", name.table, index.name);
+    let nothing = format!("DO 0 /* rows of {} for its index {index} */", name.table);
     let mut wanted = of_table(name, Some(table.id), nothing.as_bytes());
-    wanted.objects.insert(object(&name_of(own)));
-    wanted.tables.insert(own.id);
     wanted.online = true;
     wanted.told = ApplyDetection::Again(Vec::new());
     wanted.back = Some("DO 0".to_owned());
-    wanted.fills = vec![fill(catalog, table, own, index)?];
-    wanted.changes = vec![Change::FillGlobalIndex { table: index.table }];
+    attach_backfill(&mut wanted, catalog, name, index)?;
     Ok(wanted)
+}
+
+/// Makes a schema change also backfill an index. A duplicate rolls the whole change back.
+pub fn attach_backfill(
+    wanted: &mut SchemaChangeSpec,
+    catalog: &Catalog,
+    name: &TableName,
+    index: &str,
+) -> Result<(), SqlError> {
+    let table = catalog.table(&name.database, &name.table).ok_or_else(missing)?;
+    let index = catalog.global_index(table, index).ok_or_else(missing)?;
+    let own = catalog.table_by_id(index.table).ok_or_else(missing)?;
+    wanted.objects.insert(object(&name_of(own)));
+    wanted.tables.insert(own.id);
+    wanted.fills.push(fill(catalog, table, own, index)?);
+    wanted.changes.push(Change::FillGlobalIndex { table: index.table });
+    Ok(())
 }
 
 fn fill(

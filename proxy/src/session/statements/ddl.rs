@@ -204,7 +204,7 @@ impl Session {
                 let parts = columns.iter().map(|column| (column.clone(), 0)).collect();
                 let key =
                     Key { name: name.clone(), is_unique: *unique, parts, line: String::new() };
-                self.add_global_index(table, &key, deadline).await?;
+                self.add_global_indexes(table, &[key], deadline).await?;
             }
         }
         if let DdlKind::CreateTable { table, .. } = &ddl.kind {

@@ -15,6 +15,7 @@ use crate::{
     execute::{Executor, diagnostics::Level},
     session::Session,
 };
+use shardline_ddl::index_change;
 pub(super) use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_ddl::{logged, spec::RowCheck};
 use shardline_meta_client::{ProposeError, RejectionKind};
@@ -41,6 +42,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(5);
 /// Timeout for dropping an unused table.
 const CLEARING_MAX: Duration = Duration::from_secs(10);
 
+/// What a schema change does besides running its statement.
+pub(super) struct Additions<'a> {
+    /// What the cluster binlog gets.
+    pub(super) logged: Option<Logged>,
+    /// Global indexes, by table and name, to backfill if the statement runs in place and can be undone.
+    pub(super) backfills: &'a [(&'a TableName, &'a str)],
+}
+
 impl Session {
     /// Prepares and applies a client's schema change.
     pub(super) async fn change_schema(
@@ -49,14 +58,14 @@ impl Session {
         deadline: Instant,
     ) -> Result<(), Failure> {
         let logged = logged::of_statement(ddl, self.exec.mode, self.current_user());
-        self.change_schema_as(ddl, logged, deadline).await
+        self.change_schema_as(ddl, Additions { logged, backfills: &[] }, deadline).await
     }
 
-    /// Prepares and applies a schema change, for which the cluster binlog gets `logged`.
+    /// Prepares and applies a schema change.
     pub(super) async fn change_schema_as(
         &mut self,
         ddl: &Ddl,
-        logged: Option<Logged>,
+        additions: Additions<'_>,
         deadline: Instant,
     ) -> Result<(), Failure> {
         let mut attempts = 0;
@@ -64,7 +73,7 @@ impl Session {
             // It would limit our own queries, and limits no DDL.
             let join_limit = self.exec.state.variable("max_join_size").cloned();
             self.restore_variable("max_join_size", None);
-            let changed = Box::pin(self.try_change_schema(ddl, &logged, deadline)).await;
+            let changed = Box::pin(self.try_change_schema(ddl, &additions, deadline)).await;
             self.restore_variable("max_join_size", join_limit);
             attempts += 1;
             if !matches!(&changed, Err(Failure::Sql(error)) if scratch_conflict::is_possible(error))
@@ -79,14 +88,19 @@ impl Session {
     async fn try_change_schema(
         &mut self,
         ddl: &Ddl,
-        logged: &Option<Logged>,
+        Additions { logged, backfills }: &Additions<'_>,
         deadline: Instant,
     ) -> Result<(), Failure> {
         loop {
             let catalog = self.exec.catalog();
             check_not_moving(&catalog, &ddl.kind)?;
             let wanted = match prepare::prepared(self, &catalog, ddl).await? {
-                PreparedDdl::Change(wanted) => {
+                PreparedDdl::Change(mut wanted) => {
+                    if wanted.back.is_some() && wanted.shadow.is_none() {
+                        for (table, index) in *backfills {
+                            index_change::attach_backfill(&mut wanted, &catalog, table, index)?;
+                        }
+                    }
                     SchemaChangeSpec { logged: logged.clone(), ..*wanted }
                 }
                 PreparedDdl::Answered => return Ok(()),
@@ -112,7 +126,7 @@ impl Session {
                 PreparedDdl::Widen(tables) => {
                     drop(catalog);
                     for (table, clauses) in &tables {
-                        Box::pin(self.alter(table, clauses, None, deadline)).await?;
+                        Box::pin(self.alter(table, clauses, deadline)).await?;
                     }
                     continue;
                 }

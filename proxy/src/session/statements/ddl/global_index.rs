@@ -1,7 +1,10 @@
 //! DDL for global indexes. An internal index table is created on every shard; from then on, DML
 //! maintains it in the same transaction. Existing rows are backfilled.
 
-use super::{change, dry_run, prepare};
+use super::{
+    change::{self, Additions},
+    dry_run, prepare,
+};
 use crate::{
     cluster::{schema::full_name, schema_change::of_state},
     error::{SqlError, failure::Failure},
@@ -13,23 +16,44 @@ pub(crate) use shardline_ddl::index_change::{
 };
 use shardline_ddl::{logged, spec::SchemaChangeSpec, unique};
 use shardline_model::{
-    binlog::Logged, catalog::Catalog, global_index::GlobalIndex, id::Incarnation,
-    schema::NewSchemaChange, sql::quote_identifier,
+    catalog::Catalog, global_index::GlobalIndex, id::Incarnation, schema::NewSchemaChange,
+    sql::quote_identifier,
 };
 use shardline_router::plan::{Ddl, DdlKind, TableName};
 use shardline_syntax::ddl::{Key, ShownTable};
 use std::time::Instant;
 
 impl Session {
-    /// Adds a global index to an existing table: starts index maintenance, backfills, then adds a
-    /// matching local index on each shard if missing. A unique index fails on duplicates.
-    pub(super) async fn add_global_index(
+    /// Adds global indexes to an existing table, all or none. A unique index fails on duplicates.
+    pub(super) async fn add_global_indexes(
+        &mut self,
+        name: &TableName,
+        keys: &[Key],
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        let mut indexes = Vec::new();
+        let built = async {
+            for key in keys {
+                indexes.push((self.add_empty_index(name, key, deadline).await?, key));
+            }
+            self.build_indexes(name, &indexes, deadline).await
+        };
+        let built = built.await;
+        for (_, key) in indexes.iter().filter(|_| built.is_err()) {
+            self.exec.registration.kill.rearm();
+            self.apply_until_done(|catalog| dropped(catalog, name, &key.name), deadline).await?;
+        }
+        built
+    }
+
+    /// Starts the maintenance of a global index. It is dropped again unless a backfill follows.
+    async fn add_empty_index(
         &mut self,
         name: &TableName,
         key: &Key,
         deadline: Instant,
-    ) -> Result<(), Failure> {
-        let index = loop {
+    ) -> Result<GlobalIndex, Failure> {
+        loop {
             let catalog = Catalog::clone(&self.exec.catalog());
             let check = catalog.check_table_not_moving(&name.database, &name.table);
             check.map_err(|error| SqlError::table_moves(error.to_string()))?;
@@ -63,40 +87,48 @@ impl Session {
             )
             .await?
             {
-                break index;
+                return Ok(index);
             }
-        };
-        let added =
-            match self.apply_until_done(|catalog| filled(catalog, name, &key.name), deadline).await
-            {
-                Ok(()) => self.add_plain_index(name, &index, key, deadline).await,
-                Err(failure) => Err(failure),
-            };
-        if added.is_err() {
-            self.exec.registration.kill.rearm();
-            self.apply_until_done(|catalog| dropped(catalog, name, &key.name), deadline).await?;
         }
-        added
     }
 
-    /// Adds all of the indexes, or none.
-    pub(super) async fn add_global_indexes(
+    /// Adds the local indexes with which each shard finds its own rows, and backfills the global ones.
+    /// Both are one schema change, so that another proxy can complete it or roll it back.
+    async fn build_indexes(
         &mut self,
         table: &TableName,
-        keys: &[Key],
+        indexes: &[(GlobalIndex, &Key)],
         deadline: Instant,
     ) -> Result<(), Failure> {
-        for (added, key) in keys.iter().enumerate() {
-            let Err(failure) = self.add_global_index(table, key, deadline).await else { continue };
-            for key in &keys[..added] {
-                self.exec.registration.kill.rearm();
-                let clause =
-                    format!("DROP INDEX {}", shardline_model::sql::quote_identifier(&key.name));
-                let logged =
-                    logged::of_table(table, &format!("ALTER TABLE {} {clause}", full_name(table)));
-                self.alter(table, &clause, logged, deadline).await?;
+        let (mut local, mut shown) = (Vec::new(), Vec::new());
+        for (index, key) in indexes {
+            if self.shards_key(table, index).await?.is_some_and(|plain| plain.parts == key.parts) {
+                continue;
             }
-            return Err(failure);
+            let line =
+                unique::plain_line(index, Some(key.line.as_str()).filter(|line| !line.is_empty()));
+            shown.push(match index.unique {
+                true => format!("ADD {}", unique::shown_line(index, Some(&line))),
+                false => format!("ADD {line}"),
+            });
+            local.push(format!("ADD {line}"));
+        }
+        let backfills = Vec::from_iter(indexes.iter().map(|(_, key)| (table, key.name.as_str())));
+        if !local.is_empty() {
+            let sql = format!("ALTER TABLE {} {}", full_name(table), shown.join(", "));
+            let additions =
+                Additions { logged: logged::of_table(table, &sql), backfills: &backfills };
+            self.alter_with(table, &local.join(", "), additions, deadline).await?;
+        }
+        for (_, name) in backfills {
+            let catalog = self.exec.catalog();
+            let found = catalog.table(&table.database, &table.table);
+            let index = found.and_then(|found| catalog.global_index(found, name));
+            let is_filled = index.is_some_and(|index| !index.filling);
+            drop(catalog);
+            if !is_filled {
+                self.apply_until_done(|catalog| filled(catalog, table, name), deadline).await?;
+            }
         }
         Ok(())
     }
@@ -114,26 +146,6 @@ impl Session {
         }
     }
 
-    /// Adds the local index with which each shard finds its own rows.
-    async fn add_plain_index(
-        &mut self,
-        table: &TableName,
-        index: &GlobalIndex,
-        key: &Key,
-        deadline: Instant,
-    ) -> Result<(), Failure> {
-        if self.shards_key(table, index).await?.is_some_and(|plain| plain.parts == key.parts) {
-            return Ok(());
-        }
-        let line =
-            unique::plain_line(index, Some(key.line.as_str()).filter(|line| !line.is_empty()));
-        let shown =
-            if index.unique { unique::shown_line(index, Some(&line)) } else { line.clone() };
-        let logged =
-            logged::of_table(table, &format!("ALTER TABLE {} ADD {shown}", full_name(table)));
-        self.alter(table, &format!("ADD {line}"), logged, deadline).await
-    }
-
     /// Returns the shards' index with a global index's name.
     async fn shards_key(
         &mut self,
@@ -147,11 +159,21 @@ impl Session {
         Ok(keys.into_iter().find(|key| key.name.eq_ignore_ascii_case(&index.name)))
     }
 
+    /// Runs an ALTER TABLE that the cluster binlog does not get.
     pub(super) async fn alter(
         &mut self,
         table: &TableName,
         clauses: &str,
-        logged: Option<Logged>,
+        deadline: Instant,
+    ) -> Result<(), Failure> {
+        self.alter_with(table, clauses, Additions { logged: None, backfills: &[] }, deadline).await
+    }
+
+    async fn alter_with(
+        &mut self,
+        table: &TableName,
+        clauses: &str,
+        additions: Additions<'_>,
         deadline: Instant,
     ) -> Result<(), Failure> {
         let shard = prepare::first_shard(&self.exec.catalog())?;
@@ -159,7 +181,7 @@ impl Session {
             .await?;
         let sql = format!("ALTER TABLE {} {clauses}{kept}", full_name(table));
         let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
-        self.change_schema_as(&Ddl { kind, sql: sql.into_bytes() }, logged, deadline).await
+        self.change_schema_as(&Ddl { kind, sql: sql.into_bytes() }, additions, deadline).await
     }
 
     /// After a reshard, leaves to the shards the unique keys that they can now enforce themselves.
@@ -185,7 +207,6 @@ impl Session {
                 self.alter(
                     name,
                     &format!("DROP INDEX {}, ADD {line}", quote_identifier(&key.name)),
-                    None,
                     deadline,
                 )
                 .await?;
