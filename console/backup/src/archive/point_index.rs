@@ -11,6 +11,8 @@ use shardline_admin::{
     error::OperationError,
     time::{format_utc, parse_ms},
 };
+use shardline_binlog::gtid::executed::ExecutedGtids;
+use shardline_model::id::ShardId;
 use std::{
     fs::{File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
@@ -250,6 +252,21 @@ impl ArchiveDir {
         }))
     }
 
+    /// Returns a position in a shard's current run that was sampled after everything that a recovery
+    /// from `point` can reach. It may reach the next point, so this is from the one after that.
+    pub(super) fn horizon(
+        &self,
+        point: &RecoveryPoint,
+        shard: ShardId,
+    ) -> Result<Option<ExecutedGtids>, OperationError> {
+        let day = point.at_ms / DAY_MS;
+        let points = self.points(day)?.into_iter().chain(self.points(day + 1)?);
+        let later = points.skip_while(|it| it != point).nth(2);
+        let later = later.and_then(|mut it| it.shards.remove(&shard));
+        let run = point.shards.get(&shard).map(|at| at.run);
+        Ok(later.filter(|at| Some(at.run) == run).map(|at| at.gtid))
+    }
+
     /// Finds the last recovery point that was sampled by `at_ms`, even if the clock was behind.
     pub(super) fn point_before(&self, at_ms: u64) -> Result<Option<RecoveryPoint>, OperationError> {
         let is_before = |it: &RecoveryPoint| it.at_ms <= at_ms && it.clock_reset_ms <= Some(at_ms);
@@ -294,6 +311,20 @@ mod tests {
         place.add_points(&[point((day + 30_000, 0))]).expect("kept");
         assert_eq!(found(day + 9_000), Some(day + 9_000), "also when nobody looked for long");
         assert_eq!(found(day - 501), None, "before the first");
+    }
+
+    #[test]
+    fn the_horizon_is_two_points_later_in_the_same_run() {
+        let folder = tempfile::tempdir().expect("folder");
+        let place = ArchiveDir::at(folder.path()).expect("a place");
+        let position = |sequence: u64| format!("0-1-{sequence}").parse().expect("a position");
+        let points = [(1, 1), (2, 1), (3, 1), (4, 2)].map(|(sequence, run)| {
+            let at = super::super::record::ShardPosition { run, gtid: position(sequence) };
+            RecoveryPoint { shards: [(ShardId(1), at)].into(), ..point((sequence * 1_000, 0)) }
+        });
+        place.add_points(&points).expect("kept");
+        let horizons = points.map(|point| place.horizon(&point, ShardId(1)).expect("readable"));
+        assert_eq!(horizons, [Some(position(3)), None, None, None]);
     }
 
     #[test]

@@ -290,6 +290,13 @@ impl RecoveryPlan {
         let mut trails = BTreeMap::new();
         for (shard, at) in &self.point.shards {
             let mut window = read_window(&self.place, &self.catalog, *shard, at)?;
+            // A branch precedes its commit. So if the run goes on past every commit that the recovery
+            // can reach, a branch that the window lacks is older than the window, and not lost.
+            if let Some(horizon) = self.place.horizon(&self.point, *shard)? {
+                let mut reached = at.gtid.clone();
+                window.behind.iter().for_each(|step| reached.reach(step.gtid.clone()));
+                window.breaks_off &= !reached.has(&horizon);
+            }
             if let Some(remainder) = &self.remainder {
                 window.due = remainder.count_due(*shard, self.point.at_ms, &window.behind);
             }
