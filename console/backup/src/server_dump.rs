@@ -2,6 +2,7 @@
 //! dump tools round `FLOAT` values, and change `ENUM` members, defaults and generated columns.
 
 pub mod environment;
+mod memory_tables;
 mod mismatched_keys;
 mod programs;
 mod rows;

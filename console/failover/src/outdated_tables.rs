@@ -188,6 +188,10 @@ async fn is_outdated(
     for (result, sql) in results.iter_mut().zip(definition::queries(database, table)).take(3) {
         result.extend(connection.one(&sql).await?.rows.iter().map(texts));
     }
+    // Opening it would log that the restart has emptied it, and wait for a replica.
+    if results[0].iter().any(|row| row[0].as_deref() == Some("MEMORY")) {
+        return Ok(false);
+    }
     let Ok(definition) = TableDefinition::from_rows(database, table, results) else {
         return Ok(false);
     };

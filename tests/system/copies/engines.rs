@@ -83,4 +83,26 @@ mod slow {
         ensure!(found == wanted, "{found:?} instead of {wanted:?}");
         Ok(())
     }
+
+    /// Without that statement, a replica or a recovery from an earlier dump keeps the old rows.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dump_lets_the_server_log_that_a_restart_emptied_a_memory_table() -> Result<()> {
+        let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        create_tables(&mut cluster.connect().await?).await?;
+        cluster.stop().await?;
+        cluster.restart(&[]).await?;
+
+        json(&cluster, &["backup", "archive", "set"]).await?;
+        wait_until_archived(&cluster.dir().join("backups/archive")).await?;
+        let mut server = cluster.connect_shard("s1").await?;
+        let files = sql::rows(&mut server, "SHOW BINARY LOGS").await?;
+        let mut events = Vec::new();
+        for file in files {
+            let query = format!("SHOW BINLOG EVENTS IN '{}'", file[0]);
+            events.extend(sql::rows(&mut server, &query).await?.concat());
+        }
+        let is_emptied = |it: &String| it.contains("TRUNCATE TABLE `d`.`t_memory`");
+        ensure!(events.iter().any(is_emptied), "the binary log lacks the TRUNCATE");
+        Ok(())
+    }
 }

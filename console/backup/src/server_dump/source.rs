@@ -37,9 +37,12 @@ impl Source {
         address: &ServerAddress,
         account: &Account,
     ) -> Result<Self, OperationError> {
-        let opened = Connection::open(&endpoint(address, account)).await;
-        let mut connection = opened.map_err(|error| failed(address, error))?;
+        let server = endpoint(address, account);
+        let mut connection =
+            Connection::open(&server).await.map_err(|error| failed(address, error))?;
         connection.timeout = STALL_MAX;
+        let opened = super::memory_tables::open_all(&mut connection, &server).await;
+        opened.map_err(|error| failed(address, error))?;
         // MariaDB would log the savepoints of a snapshot that has used a temporary table.
         let settings = format!(
             "{}, character_set_results = binary, sql_log_bin = 0, lock_wait_timeout = {LOCK_WAIT_S}, \
