@@ -191,7 +191,7 @@ impl<H: Host> Run<'_, H> {
             let prefix = column_prefix(&info, target);
             items.push(info.select_list(&prefix).into_bytes());
             let own = assignments(target);
-            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own).await;
+            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own).await?;
             items.extend(
                 on_old.into_iter().zip(&own).filter(|(_, it)| is_evaluated(&it.1)).map(|it| it.0),
             );
@@ -261,14 +261,15 @@ impl<H: Host> Run<'_, H> {
         info: &TableInfo,
         alias: Option<&str>,
         assignments: &Assignments,
-    ) -> Vec<Sql> {
+    ) -> Result<Vec<Sql>, H::Failure> {
         let (mode, mut done) = (self.settings.mode, Vec::<Sql>::new());
         for (at, value) in assignments {
             let earlier = assignments.iter().zip(&done).map(|(it, sql)| (it.0, sql.as_slice()));
             let column = &info.table.columns[*at];
             let sql = match value.is_default() {
                 true => {
-                    Expression::default_of(column, mode)
+                    self.default_of(&info.table, *at)
+                        .await?
                         .unwrap_or_else(|| Value::implicit_default(column).into())
                         .sql
                 }
@@ -290,7 +291,7 @@ impl<H: Host> Run<'_, H> {
                 self.unrounded(sql, column).await
             });
         }
-        unrounded
+        Ok(unrounded)
     }
 
     /// Returns a locked row as it is now, which a referential action may have changed.
@@ -473,8 +474,11 @@ impl<H: Host> Run<'_, H> {
             wanted.contains(&it.0) && it.1.value.is_none() && !is_kept(it)
         };
         if assignments.iter().any(is_open) {
-            let on_old =
-                self.on_old_row(info, alias, assignments).await.into_iter().zip(assignments.iter());
+            let on_old = self
+                .on_old_row(info, alias, assignments)
+                .await?
+                .into_iter()
+                .zip(assignments.iter());
             let open: Vec<Sql> = on_old.filter(|(_, it)| is_open(it)).map(|it| it.0).collect();
             let from = format!(
                 " FROM {} WHERE {}{} FOR UPDATE",

@@ -108,7 +108,8 @@ impl<H: Host> Run<'_, H> {
         for (number, row) in rows.iter_mut().enumerate() {
             for at in columns.iter().copied().filter(|at| !table.columns[*at].generated) {
                 if row[at].is_none() && table.auto_increment != Some(at) {
-                    row[at] = Expression::default_of(&table.columns[at], mode);
+                    row[at] = self.default_of(table, at).await?;
+                    self.fill_inputs_of_default(table, row, at).await?;
                 }
                 let Some(open) = row[at].as_ref().filter(|it| it.value.is_none()) else { continue };
                 if places.last() != Some(&(number, at)) {

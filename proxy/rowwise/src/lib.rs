@@ -12,6 +12,7 @@ pub mod calls;
 mod cascaded_values;
 mod change;
 mod constraints;
+mod defaults;
 pub mod effects;
 pub mod handler;
 mod insert;
@@ -95,6 +96,13 @@ pub trait Host {
 
     /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;
+
+    /// Returns the default of the column at `at`, as a CREATE TABLE in UTC needs it to store the same.
+    async fn exact_default(
+        &mut self,
+        table: &Table,
+        at: usize,
+    ) -> Result<Option<String>, Self::Failure>;
 
     /// Sets `time_zone` to a literal, or to its default. Returns the previous setting.
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String>;

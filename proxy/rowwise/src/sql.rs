@@ -1,10 +1,7 @@
 //! Expressions of the client's statement, and substitutions in them.
 
 use crate::Value;
-use shardline_model::{
-    catalog::{Column, Table},
-    details::{ROW_ID, ROW_ID_DEFAULT},
-};
+use shardline_model::catalog::{Column, Table};
 use shardline_programs::value::DataType;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
@@ -22,25 +19,6 @@ pub(crate) struct Expression {
 impl Expression {
     fn of(sql: &[u8], mode: SqlMode) -> Self {
         Self { sql: sql.to_vec(), value: Value::of_literal(sql, mode) }
-    }
-
-    /// Returns a column's default; `None` if it has none.
-    pub(crate) fn default_of(column: &Column, mode: SqlMode) -> Option<Self> {
-        let Some(text) = column.default.as_deref() else {
-            return column.nullable.then(|| Value::Null.into());
-        };
-        // MySQL prints literal defaults without quotes.
-        let is_sql = mode.is_mariadb()
-            || text.to_ascii_uppercase().starts_with("CURRENT_TIMESTAMP")
-            || text.starts_with("b'")
-            || (text.ends_with(')') && !text.contains(' '));
-        let printed = SqlMode { server_version: mode.server_version, ..SqlMode::default() };
-        Some(match Value::of_literal(text.as_bytes(), printed) {
-            _ if column.name == ROW_ID => Self { sql: ROW_ID_DEFAULT.into(), value: None },
-            _ if !is_sql => Value::Text(text.to_owned()).into(),
-            Some(value) => value.for_mode(mode).into(),
-            None => Self { sql: text.into(), value: None },
-        })
     }
 
     /// Reads an expression that the client assigns to a column.

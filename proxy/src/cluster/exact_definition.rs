@@ -1,7 +1,7 @@
 //! Corrects the defaults and ENUM members in SHOW CREATE TABLE output from which a table may be
 //! created. The other lines stay as the session's time zone and SQL mode printed them.
 
-use super::context::Shared;
+use super::{context::Shared, schema::name_of};
 use crate::error::{
     SqlError,
     failure::{Failure, server_error},
@@ -10,10 +10,11 @@ use shardline_codec::{
     Query, ReadError, Row,
     definition::{keeping_defaults, read_table},
 };
-use shardline_model::id::ShardId;
+use shardline_model::{catalog::Table, id::ShardId};
 use shardline_router::plan::TableName;
 use shardline_syntax::ddl::{Element, ShownTable};
 use shardline_txn_driver::control::{ControlConnection, ControlError};
+use std::sync::Arc;
 
 /// Whether the server may have replaced or rounded something in this element.
 fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
@@ -80,6 +81,36 @@ pub(crate) async fn kept_defaults(
         Err(ReadError::Query(_)) => Err(SqlError::internal("a table definition could not be read")),
         Err(ReadError::Inexact { reason, .. }) => Err(inexact(table, &reason)),
     }
+}
+
+/// Reads the default of each column from the first shard that answers, as SQL with times in UTC.
+pub(crate) async fn read_defaults(
+    shared: &Shared,
+    table: &Table,
+) -> Result<Arc<[Option<String>]>, SqlError> {
+    let shards: Vec<ShardId> = {
+        let catalog = shared.meta.catalog();
+        catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect()
+    };
+    let mut error = SqlError::no_shards();
+    for shard in shards {
+        let mut server = ShardReader::new(shared, shard);
+        match read_table(&mut server, &table.database, &table.name).await {
+            Ok(exact) => {
+                let exact = ShownTable::parse(&exact.create);
+                let default = |name: &str| {
+                    let mut columns = exact.elements.iter().filter_map(Element::column);
+                    let span = columns.find(|column| column.name == name)?.default_value()?;
+                    Some(exact.text[span].trim_start().to_owned())
+                };
+                return Ok(table.columns.iter().map(|column| default(&column.name)).collect());
+            }
+            Err(ReadError::Query(Failure::Sql(failed))) => error = failed,
+            Err(ReadError::Query(_)) => {}
+            Err(ReadError::Inexact { reason, .. }) => error = inexact(&name_of(table), &reason),
+        }
+    }
+    Err(error)
 }
 
 /// A control connection that is opened on first use.

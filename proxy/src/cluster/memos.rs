@@ -9,6 +9,7 @@ use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use shardline_router::plan::TableName;
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -82,6 +83,8 @@ pub(crate) struct Memos {
     pub(crate) column_checks: Memo<shardline_model::id::TableId, Vec<String>>,
     /// The positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     pub(crate) auto_updated: Memo<shardline_model::id::TableId, Vec<usize>>,
+    /// The exact default of each column of a table.
+    pub(crate) defaults: Memo<shardline_model::id::TableId, Arc<[Option<String>]>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

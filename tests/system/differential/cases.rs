@@ -33,6 +33,7 @@ const FILES: &[(&str, &str)] = &[
     ("hidden", include_str!("cases/hidden.sql")),
     ("settings", include_str!("cases/settings.sql")),
     ("defaults", include_str!("cases/defaults.sql")),
+    ("exact_defaults", include_str!("cases/exact_defaults.sql")),
     ("mysql", include_str!("cases/mysql.sql")),
     ("unions", include_str!("cases/unions.sql")),
     ("moments", include_str!("cases/moments.sql")),

@@ -304,6 +304,16 @@ pub(crate) fn default_part(
             "specify a value for the shard key column",
         ));
     };
+    // The server prints `?` for the characters beyond utf8mb3, and for bytes that are no characters.
+    let charset = definition.collation.as_deref().and_then(|it| it.split('_').next());
+    if default.text.contains('?')
+        && !matches!(charset, Some("ascii" | "latin1" | "utf8mb3" | "utf8"))
+    {
+        return Err(Refusal::not_supported(
+            format!("the server does not show the default of shard key column '{column}' exactly"),
+            "specify a value for the column",
+        ));
+    }
     // The server prints defaults with backslash escapes whatever the session's mode.
     let mode = SqlMode { no_backslash_escapes: false, ansi_quotes: false, utf8: true, ..mode };
     let sql = default.text.as_bytes();

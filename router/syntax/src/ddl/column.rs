@@ -144,6 +144,17 @@ impl Column {
         })
     }
 
+    /// What follows `DEFAULT`, unless that is NULL.
+    pub fn default_value(&self) -> Option<Span> {
+        let found = self.attributes.iter().find(|it| {
+            matches!(
+                it.kind,
+                AttributeKind::DefaultLiteral(_) | AttributeKind::DefaultExpression(_)
+            )
+        })?;
+        Some(found.span.start + "DEFAULT".len()..found.span.end)
+    }
+
     /// Whether its default is computed.
     pub fn has_default_expression(&self) -> bool {
         self.attributes.iter().any(|it| matches!(it.kind, AttributeKind::DefaultExpression(_)))

@@ -2,7 +2,7 @@
 
 use super::{StatementScope, restore_checks, skip_checks};
 use crate::{
-    cluster::memos::SchemaVersion,
+    cluster::{exact_definition, memos::SchemaVersion},
     error::{SqlError, failure::Failure},
     execute::{
         Executor, Position,
@@ -231,6 +231,21 @@ impl Host for SessionHost<'_> {
             Vec::from_iter(names.filter_map(|it| table.column_index(str::from_utf8(&it).ok()?)));
         shared.memos.auto_updated.put(version, table.id, places.clone());
         Ok(places)
+    }
+
+    async fn exact_default(
+        &mut self,
+        table: &Table,
+        at: usize,
+    ) -> Result<Option<String>, Self::Failure> {
+        let (shared, version) =
+            (self.session.exec.shared.clone(), SchemaVersion::of(&self.session.exec.catalog()));
+        if let Some(known) = shared.memos.defaults.get(version, &table.id) {
+            return Ok(known[at].clone());
+        }
+        let read = Box::pin(exact_definition::read_defaults(&shared, table)).await?;
+        shared.memos.defaults.put(version, table.id, read.clone());
+        Ok(read[at].clone())
     }
 
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String> {

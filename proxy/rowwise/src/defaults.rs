@@ -1,0 +1,98 @@
+//! The default values of columns. The catalog has them as `information_schema` prints them, which is
+//! exact only for the plainest. The others are read from a server.
+
+use crate::{Host, Run, Value, sql::Expression};
+use shardline_model::{
+    catalog::{Column, Table},
+    details::{ROW_ID, ROW_ID_DEFAULT},
+    sql::quote_identifier,
+};
+use shardline_router::lexer::SqlMode;
+
+impl<H: Host> Run<'_, H> {
+    /// Returns the default of the column at `at`; `None` if it has none.
+    pub(crate) async fn default_of(
+        &mut self,
+        table: &Table,
+        at: usize,
+    ) -> Result<Option<Expression>, H::Failure> {
+        let (column, mode) = (&table.columns[at], self.settings.mode);
+        let Some(printed) = column.default.as_deref() else {
+            return Ok(column.nullable.then(|| Value::Null.into()));
+        };
+        if column.name == ROW_ID {
+            return Ok(Some(Expression { sql: ROW_ID_DEFAULT.into(), value: None }));
+        }
+        if !is_exact(column, printed, mode)
+            && let Some(exact) = self.host.exact_default(table, at).await?
+        {
+            return Ok(Some(parse(&in_context(column, exact), mode)));
+        }
+
+        // MySQL prints literal defaults without quotes.
+        let is_sql = mode.is_mariadb() || is_clock(column, printed) || is_of_type(column, "bit");
+        Ok(Some(if is_sql { parse(printed, mode) } else { Value::Text(printed.to_owned()).into() }))
+    }
+
+    /// Gives their literal defaults to the omitted columns that the default at `at` reads.
+    pub(crate) async fn fill_inputs_of_default(
+        &mut self,
+        table: &Table,
+        row: &mut [Option<Expression>],
+        at: usize,
+    ) -> Result<(), H::Failure> {
+        let Some(default) = row[at].as_ref().filter(|it| it.value.is_none()) else { return Ok(()) };
+        let sql = String::from_utf8_lossy(&default.sql).into_owned();
+        for (other, column) in table.columns.iter().enumerate() {
+            let has_default = !column.generated && table.auto_increment != Some(other);
+            if row[other].is_none() && has_default && sql.contains(&quote_identifier(&column.name))
+            {
+                row[other] = self.default_of(table, other).await?.filter(|it| it.value.is_some());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether `information_schema` cannot have replaced a character of a default, rounded it, shifted it to
+/// a time zone, or made an expression look like a string.
+fn is_exact(column: &Column, printed: &str, mode: SqlMode) -> bool {
+    if (mode.is_mariadb() && printed == "NULL") || is_clock(column, printed) {
+        return true;
+    }
+    let has_lossy_type =
+        ["float", "timestamp", "binary", "varbinary"].iter().any(|it| is_of_type(column, it));
+    let is_ambiguous = !mode.is_mariadb() && printed.contains(['(', '`', '\\']);
+    printed.is_ascii() && !printed.contains('?') && !has_lossy_type && !is_ambiguous
+}
+
+fn is_clock(column: &Column, printed: &str) -> bool {
+    (is_of_type(column, "timestamp") || is_of_type(column, "datetime"))
+        && printed.to_ascii_uppercase().starts_with("CURRENT_TIMESTAMP")
+}
+
+fn is_of_type(column: &Column, name: &str) -> bool {
+    column.column_type.starts_with(name)
+}
+
+/// Makes a default from [`Host::exact_default`] mean the same outside of its column's definition.
+fn in_context(column: &Column, exact: String) -> String {
+    let charset = column.collation.as_deref().and_then(|it| it.split('_').next());
+    let is_moment = exact.starts_with('\'') && !exact.starts_with("'0000");
+    match charset {
+        Some(charset) if exact.starts_with("x'") => format!("_{charset} {exact}"),
+        _ if is_of_type(column, "timestamp") && is_moment => {
+            format!("CONVERT_TZ({exact}, '+00:00', @@session.time_zone)")
+        }
+        _ => exact,
+    }
+}
+
+/// Reads SQL that a server has printed, whatever the session's mode.
+fn parse(sql: &str, mode: SqlMode) -> Expression {
+    let printed = SqlMode { server_version: mode.server_version, ..SqlMode::default() };
+    match Value::of_literal(sql.as_bytes(), printed) {
+        Some(value) => value.for_mode(mode).into(),
+        None => Expression { sql: sql.into(), value: None },
+    }
+}
