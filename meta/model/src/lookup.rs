@@ -85,8 +85,7 @@ impl Column {
     /// Returns the type of a variable that holds the column's values.
     pub fn variable_type(&self) -> String {
         let declared = match self.type_name() {
-            // A server prints some members inexactly, and an escape depends on the SQL mode.
-            "enum" | "set" if self.column_type.contains(['?', '\\']) => "longtext",
+            _ if self.has_inexact_members() => "longtext",
             "enum" | "set" => &self.column_type,
             "geometry" | "point" | "linestring" | "polygon" | "multipoint" | "multilinestring"
             | "multipolygon" | "geometrycollection" | "geomcollection" => "geometry",
@@ -100,6 +99,11 @@ impl Column {
             }
             None => declared.to_owned(),
         }
+    }
+
+    /// Whether a server may have replaced a character of a member, or escaped it for one SQL mode.
+    pub fn has_inexact_members(&self) -> bool {
+        matches!(self.type_name(), "enum" | "set") && self.column_type.contains(['?', '\\'])
     }
 
     /// Returns the type without its arguments and attributes, such as `varchar`.

@@ -12,8 +12,8 @@ pub mod calls;
 mod cascaded_values;
 mod change;
 mod constraints;
-mod defaults;
 pub mod effects;
+mod exact_columns;
 pub mod handler;
 mod insert;
 mod local_parents;
@@ -27,6 +27,7 @@ pub mod trigger;
 mod update_time;
 
 pub use constraints::no_parent;
+pub use exact_columns::ExactColumn;
 pub use local_parents::has_local_parents;
 
 use row::TableInfo;
@@ -97,12 +98,12 @@ pub trait Host {
     /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;
 
-    /// Returns the default of the column at `at`, as a CREATE TABLE in UTC needs it to store the same.
-    async fn exact_default(
+    /// Reads the definition of the column at `at` from a server.
+    async fn exact_column(
         &mut self,
         table: &Table,
         at: usize,
-    ) -> Result<Option<String>, Self::Failure>;
+    ) -> Result<ExactColumn, Self::Failure>;
 
     /// Sets `time_zone` to a literal, or to its default. Returns the previous setting.
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String>;
@@ -228,6 +229,12 @@ impl<'r, H: Host> Run<'r, H> {
     ) -> Result<Vec<usize>, H::Failure> {
         let mut assigned = Vec::new();
         for (trigger, program) in info.triggers(is_before, event) {
+            for at in program.variables.iter().filter(|it| it.is_new).map(|it| it.column) {
+                let value = new.get(at).and_then(Option::as_ref);
+                if let Some(members) = self.members_of_number(&info.table, at, value).await? {
+                    new[at] = Some(members);
+                }
+            }
             let arguments = program.variables.iter().map(|variable| {
                 let row = if variable.is_new { &*new } else { old };
                 let value = row.get(variable.column).and_then(Option::as_ref);

@@ -12,9 +12,10 @@ use shardline_codec::{
 };
 use shardline_model::{catalog::Table, id::ShardId};
 use shardline_router::plan::TableName;
+use shardline_rowwise::ExactColumn;
 use shardline_syntax::ddl::{Element, ShownTable};
 use shardline_txn_driver::control::{ControlConnection, ControlError};
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 /// Whether the server may have replaced or rounded something in this element.
 fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
@@ -23,7 +24,15 @@ fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
     let has_text = !column.members().is_empty() || (has_default && column.type_name != "timestamp");
     let text = &table.text[column.name_end..element.span.end];
     let may_be_replaced = !text.is_ascii() || text.contains('?') || text.contains("x'");
-    (has_text && may_be_replaced) || (has_default && column.type_name == "float")
+    (has_text && (may_be_replaced || has_legacy_charset(table.text)))
+        || (has_default && column.type_name == "float")
+}
+
+/// Whether a definition names a character set that may have two codes for an ASCII character.
+fn has_legacy_charset(text: &str) -> bool {
+    let is_plain =
+        |rest: &str| ["utf8", "latin1", "ascii", "binary"].iter().any(|it| rest.starts_with(it));
+    [" CHARACTER SET ", " CHARSET="].iter().any(|word| !text.split(word).skip(1).all(is_plain))
 }
 
 /// Returns `shown` with exact column definitions. Most tables need no query for that.
@@ -83,11 +92,11 @@ pub(crate) async fn kept_defaults(
     }
 }
 
-/// Reads the default of each column from the first shard that answers, as SQL with times in UTC.
-pub(crate) async fn read_defaults(
+/// Reads the definition of each column from the first shard that answers.
+pub(crate) async fn read_columns(
     shared: &Shared,
     table: &Table,
-) -> Result<Arc<[Option<String>]>, SqlError> {
+) -> Result<Arc<[ExactColumn]>, SqlError> {
     let shards: Vec<ShardId> = {
         let catalog = shared.meta.catalog();
         catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect()
@@ -98,12 +107,18 @@ pub(crate) async fn read_defaults(
         match read_table(&mut server, &table.database, &table.name).await {
             Ok(exact) => {
                 let exact = ShownTable::parse(&exact.create);
-                let default = |name: &str| {
+                let text = |span: Range<usize>| exact.text[span].trim_start().to_owned();
+                let read = |name: &str| {
                     let mut columns = exact.elements.iter().filter_map(Element::column);
-                    let span = columns.find(|column| column.name == name)?.default_value()?;
-                    Some(exact.text[span].trim_start().to_owned())
+                    let column = columns.find(|column| column.name == name)?;
+                    let members = column.members().iter().cloned().map(text).collect();
+                    Some(ExactColumn { default: column.default_value().map(text), members })
                 };
-                return Ok(table.columns.iter().map(|column| default(&column.name)).collect());
+                return Ok(table
+                    .columns
+                    .iter()
+                    .map(|it| read(&it.name).unwrap_or_default())
+                    .collect());
             }
             Err(ReadError::Query(Failure::Sql(failed))) => error = failed,
             Err(ReadError::Query(_)) => {}

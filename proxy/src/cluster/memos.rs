@@ -83,8 +83,9 @@ pub(crate) struct Memos {
     pub(crate) column_checks: Memo<shardline_model::id::TableId, Vec<String>>,
     /// The positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     pub(crate) auto_updated: Memo<shardline_model::id::TableId, Vec<usize>>,
-    /// The exact default of each column of a table.
-    pub(crate) defaults: Memo<shardline_model::id::TableId, Arc<[Option<String>]>>,
+    /// The exact defaults and members of a table's columns.
+    pub(crate) exact_columns:
+        Memo<shardline_model::id::TableId, Arc<[shardline_rowwise::ExactColumn]>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

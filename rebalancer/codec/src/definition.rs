@@ -15,7 +15,7 @@ use defaults::{evaluate, unrounded_default};
 use shardline_binlog::undo::Generated;
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{Column, ShownTable};
-use shardline_value::{NOT_ASCII, is_utf8};
+use shardline_value::{is_ascii, is_utf8};
 use shown::PrintedTable;
 use std::ops::Range;
 
@@ -277,15 +277,22 @@ fn may_be_inexact(shown: &[u8], charset: &str) -> bool {
     let survives = if is_utf8(charset) {
         str::from_utf8(shown).is_ok()
     } else {
-        charset == "latin1" || (shown.is_ascii() && !NOT_ASCII.contains(&charset))
+        // Other character sets may have two codes for an ASCII character, as `ujis` has for `~`.
+        charset == "latin1" || (shown.is_ascii() && matches!(charset, "" | "ascii" | "binary"))
     };
     !survives || shown.contains(&b'?') || !shown.starts_with(b"'")
 }
 
 /// A member or default. The server takes a hexadecimal one as bytes in the column's character set.
 fn string_literal(value: &[u8], charset: &str) -> String {
+    let is_plain = |text: &str| {
+        is_ascii(charset, value) && text.bytes().all(|it| it.is_ascii_alphanumeric() || it == b' ')
+    };
     match str::from_utf8(value) {
-        Ok(text) if is_utf8(charset) && !text.contains(|it: char| it == '\\' || it < ' ') => {
+        Ok(text)
+            if (is_utf8(charset) || is_plain(text))
+                && !text.contains(|it: char| it == '\\' || it < ' ') =>
+        {
             format!("'{}'", text.replace('\'', "''"))
         }
         _ => format!("x'{}'", HEXLOWER.encode(value)),

@@ -10,7 +10,9 @@ mod slow {
     use anyhow::{Context, Result, ensure};
     use shardline_tests::{UpCluster, server::is_mysql, sql, timing::HANG, wait};
 
-    const COLUMNS: &str = "f FLOAT DEFAULT 1.2345678, day DATE DEFAULT '2020-02-31'";
+    const COLUMNS: &str = "f FLOAT DEFAULT 1.2345678, day DATE DEFAULT '2020-02-31', \
+         slash VARCHAR(3) CHARACTER SET sjis DEFAULT x'5c', tilde VARCHAR(3) CHARACTER SET ujis DEFAULT x'8fa2b7', \
+         first_of ENUM(x'8fa2b7', 'a') CHARACTER SET ujis NOT NULL";
     const TABLES: [&str; 7] =
         ["parent", "child", "counted", "single", "keyless", "keyed", "searched"];
 
@@ -26,10 +28,12 @@ mod slow {
                     "(id) VALUES (50)"
                 };
                 sql::run(&mut server, &[format!("INSERT INTO d.{table} {ids}")]).await?;
-                let read = format!("SELECT DISTINCT f * 1e0, day FROM d.{table}");
+                let read = format!(
+                    "SELECT DISTINCT f * 1e0, day, HEX(slash), HEX(tilde), HEX(first_of) FROM d.{table}"
+                );
                 let found = sql::rows(&mut server, &read).await?;
                 ensure!(
-                    found == [["1.2345677614212036", "2020-02-31"]],
+                    found == [["1.2345677614212036", "2020-02-31", "5C", "8FA2B7", "8FA2B7"]],
                     "{table} on {shard}: {found:?}"
                 );
             }

@@ -61,8 +61,10 @@ enum Kind {
     Member(u64),
     /// What an `ENUM` stores for an invalid value.
     ErrorValue,
-    /// A string that is stored as other bytes than its UTF-8, or a UUID or an IP address.
+    /// A string that is stored as other bytes than its UTF-8.
     Stored(Vec<u8>),
+    /// A UUID or an IP address of MariaDB, with the name of its type and its bytes.
+    Packed(&'static str, Vec<u8>),
     /// A string in this character set, with its default collation.
     Converted(&'static str),
     /// MySQL's `JSON`.
@@ -305,7 +307,7 @@ impl TypedValue {
                 let bytes = text.parse::<u64>().ok()?.to_be_bytes();
                 Value::Binary(bytes[bytes.len().saturating_sub(bits.div_ceil(8))..].to_vec())
             }
-            (Kind::Stored(bytes), Binary) => Value::Binary(bytes.clone()),
+            (Kind::Stored(bytes) | Kind::Packed(_, bytes), Binary) => Value::Binary(bytes.clone()),
             (Kind::BinaryJson, Json) => Value::Json(text.clone()),
             _ => return None,
         })
@@ -394,6 +396,7 @@ impl TypedValue {
         match self.kind {
             _ if matches!(&self.literal, Value::Instant(it) if it.is_mariadb) => bare,
             Kind::Unsigned { .. } | Kind::Bit { .. } => format!("CAST({bare} AS UNSIGNED)"),
+            Kind::Packed(name, _) => format!("CAST({bare} AS {name})"),
             Kind::Real { scale: Some(scale), .. } => format!("ROUND({bare},{scale})"),
             Kind::Real { is_float: true, .. } => format!("CAST({bare} AS FLOAT)"),
             // Dates with a zero month or day have no typed literal.
@@ -444,7 +447,7 @@ impl TypedValue {
     pub fn assigned(&self, storage: Storage) -> String {
         match (self.converted(storage), &self.kind) {
             (Some(converted), _) => converted.sql(),
-            (None, Kind::Real { .. }) => self.bare(),
+            (None, Kind::Real { .. } | Kind::Packed(..)) => self.bare(),
             (None, _) => self.typed(),
         }
     }
@@ -491,13 +494,16 @@ fn string_origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<
 fn string_kind(declared: DataType<'_>, literal: &Value) -> Option<Kind> {
     let Value::Text(text) = literal else { return None };
     if declared.is("uuid") {
-        return HEXLOWER.decode(text.replace('-', "").as_bytes()).ok().map(Kind::Stored);
+        return HEXLOWER
+            .decode(text.replace('-', "").as_bytes())
+            .ok()
+            .map(|it| Kind::Packed("UUID", it));
     }
     if declared.is_any(&["inet4", "inet6"]) {
-        return Some(Kind::Stored(match text.parse().ok()? {
-            IpAddr::V4(address) => address.octets().to_vec(),
-            IpAddr::V6(address) => address.octets().to_vec(),
-        }));
+        return Some(match text.parse().ok()? {
+            IpAddr::V4(address) => Kind::Packed("INET4", address.octets().to_vec()),
+            IpAddr::V6(address) => Kind::Packed("INET6", address.octets().to_vec()),
+        });
     }
     let error_value = (declared.is("enum") && text.is_empty()).then_some(Kind::ErrorValue);
     declared.member_number(text).map(Kind::Member).or(error_value)

@@ -29,7 +29,7 @@ use shardline_router::{
     write_statement::{WriteBody, WriteStatement},
 };
 use shardline_rowwise::{
-    Host, Outcome,
+    ExactColumn, Host, Outcome,
     trigger::{Argument, TriggerProgram},
 };
 use shardline_txn_driver::isolation::Isolation;
@@ -233,18 +233,18 @@ impl Host for SessionHost<'_> {
         Ok(places)
     }
 
-    async fn exact_default(
+    async fn exact_column(
         &mut self,
         table: &Table,
         at: usize,
-    ) -> Result<Option<String>, Self::Failure> {
+    ) -> Result<ExactColumn, Self::Failure> {
         let (shared, version) =
             (self.session.exec.shared.clone(), SchemaVersion::of(&self.session.exec.catalog()));
-        if let Some(known) = shared.memos.defaults.get(version, &table.id) {
+        if let Some(known) = shared.memos.exact_columns.get(version, &table.id) {
             return Ok(known[at].clone());
         }
-        let read = Box::pin(exact_definition::read_defaults(&shared, table)).await?;
-        shared.memos.defaults.put(version, table.id, read.clone());
+        let read = Box::pin(exact_definition::read_columns(&shared, table)).await?;
+        shared.memos.exact_columns.put(version, table.id, read.clone());
         Ok(read[at].clone())
     }
 

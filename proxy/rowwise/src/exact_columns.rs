@@ -1,5 +1,5 @@
-//! The default values of columns. The catalog has them as `information_schema` prints them, which is
-//! exact only for the plainest. The others are read from a server.
+//! The defaults and members of columns. The catalog has them as `information_schema` prints them, which
+//! is exact only for the plainest. The others are read from a server.
 
 use crate::{Host, Run, Value, sql::Expression};
 use shardline_model::{
@@ -7,7 +7,17 @@ use shardline_model::{
     details::{ROW_ID, ROW_ID_DEFAULT},
     sql::quote_identifier,
 };
+use shardline_programs::value::TypedValue;
 use shardline_router::lexer::SqlMode;
+
+/// The parts of a column's definition as a CREATE TABLE in UTC needs them to store the same.
+#[derive(Clone, Debug, Default)]
+pub struct ExactColumn {
+    /// What follows `DEFAULT`, unless that is NULL.
+    pub default: Option<String>,
+    /// The literals of an `ENUM` or `SET`.
+    pub members: Vec<String>,
+}
 
 impl<H: Host> Run<'_, H> {
     /// Returns the default of the column at `at`; `None` if it has none.
@@ -24,13 +34,13 @@ impl<H: Host> Run<'_, H> {
             return Ok(Some(Expression { sql: ROW_ID_DEFAULT.into(), value: None }));
         }
         if !is_exact(column, printed, mode)
-            && let Some(exact) = self.host.exact_default(table, at).await?
+            && let Some(exact) = self.host.exact_column(table, at).await?.default
         {
             return Ok(Some(parse(&in_context(column, exact), mode)));
         }
 
         // MySQL prints literal defaults without quotes.
-        let is_sql = mode.is_mariadb() || is_clock(column, printed) || is_of_type(column, "bit");
+        let is_sql = mode.is_mariadb() || is_clock(column, printed);
         Ok(Some(if is_sql { parse(printed, mode) } else { Value::Text(printed.to_owned()).into() }))
     }
 
@@ -52,6 +62,27 @@ impl<H: Host> Run<'_, H> {
         }
         Ok(())
     }
+
+    /// Returns the members that a number selects, if a variable cannot have the column's type.
+    pub(crate) async fn members_of_number(
+        &mut self,
+        table: &Table,
+        at: usize,
+        value: Option<&Value>,
+    ) -> Result<Option<Value>, H::Failure> {
+        let column = &table.columns[at];
+        let Some(Value::Number(number)) = value.filter(|_| column.has_inexact_members()) else {
+            return Ok(None);
+        };
+        let members = self.host.exact_column(table, at).await?.members;
+        let members = Vec::from_iter(members.into_iter().map(|it| in_context(column, it)));
+        let members = members.iter().map(|it| parse(it, self.settings.mode).sql);
+        let function = if is_of_type(column, "enum") { "ELT" } else { "MAKE_SET" };
+        let mut sql = format!("IFNULL({function}({number},").into_bytes();
+        sql.extend(Vec::from_iter(members).join(&b','));
+        sql.extend(b"),'')");
+        Ok(self.evaluate(&[sql], "").await?.pop().map(TypedValue::into_literal))
+    }
 }
 
 /// Whether `information_schema` cannot have replaced a character of a default, rounded it, shifted it to
@@ -62,8 +93,17 @@ fn is_exact(column: &Column, printed: &str, mode: SqlMode) -> bool {
     }
     let has_lossy_type =
         ["float", "timestamp", "binary", "varbinary"].iter().any(|it| is_of_type(column, it));
-    let is_ambiguous = !mode.is_mariadb() && printed.contains(['(', '`', '\\']);
-    printed.is_ascii() && !printed.contains('?') && !has_lossy_type && !is_ambiguous
+    // MySQL prints `DEFAULT 'NULL'` and `DEFAULT (NULL)` alike.
+    let is_number = printed.bytes().all(|it| it.is_ascii_digit() || it == b'.');
+    let is_ambiguous = !mode.is_mariadb() && !is_number;
+    // Other character sets have two codes for some ASCII characters, or none.
+    let has_plain_charset =
+        charset_of(column).is_none_or(|it| it.starts_with("utf8") || it == "latin1");
+    printed.is_ascii()
+        && !printed.contains('?')
+        && has_plain_charset
+        && !has_lossy_type
+        && !is_ambiguous
 }
 
 fn is_clock(column: &Column, printed: &str) -> bool {
@@ -75,11 +115,14 @@ fn is_of_type(column: &Column, name: &str) -> bool {
     column.column_type.starts_with(name)
 }
 
-/// Makes a default from [`Host::exact_default`] mean the same outside of its column's definition.
+fn charset_of(column: &Column) -> Option<&str> {
+    column.collation.as_deref().and_then(|it| it.split('_').next())
+}
+
+/// Makes a literal of an [`ExactColumn`] mean the same outside of its column's definition.
 fn in_context(column: &Column, exact: String) -> String {
-    let charset = column.collation.as_deref().and_then(|it| it.split('_').next());
     let is_moment = exact.starts_with('\'') && !exact.starts_with("'0000");
-    match charset {
+    match charset_of(column) {
         Some(charset) if exact.starts_with("x'") => format!("_{charset} {exact}"),
         _ if is_of_type(column, "timestamp") && is_moment => {
             format!("CONVERT_TZ({exact}, '+00:00', @@session.time_zone)")
