@@ -10,6 +10,7 @@ pub mod index_change;
 pub mod index_table;
 pub mod information_schema;
 pub mod inherited_collation;
+pub mod introduced_strings;
 pub mod inverse;
 pub mod key_changes;
 pub mod logged;

@@ -149,7 +149,7 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
             (vec![expr], ValueForm::Number)
         }
         Expr::Cast { expr, data_type, .. } => match data_type {
-            DataType::Char(_) => (vec![expr], ValueForm::Text),
+            DataType::Char(_) | DataType::Binary(_) => (vec![expr], ValueForm::Text),
             DataType::Signed
             | DataType::SignedInteger
             | DataType::Unsigned

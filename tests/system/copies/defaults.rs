@@ -12,6 +12,7 @@ mod slow {
 
     const COLUMNS: &str = "f FLOAT DEFAULT 1.2345678, day DATE DEFAULT '2020-02-31', \
          slash VARCHAR(3) CHARACTER SET sjis DEFAULT x'5c', tilde VARCHAR(3) CHARACTER SET ujis DEFAULT x'8fa2b7', \
+         joined VARCHAR(9) CHARACTER SET utf8mb4 /*M! DEFAULT (CONCAT('a', _latin1 0xe9)) */ /*!80000 DEFAULT 'aé' */, \
          first_of ENUM(x'8fa2b7', 'a') CHARACTER SET ujis NOT NULL";
     const TABLES: [&str; 7] =
         ["parent", "child", "counted", "single", "keyless", "keyed", "searched"];
@@ -29,11 +30,19 @@ mod slow {
                 };
                 sql::run(&mut server, &[format!("INSERT INTO d.{table} {ids}")]).await?;
                 let read = format!(
-                    "SELECT DISTINCT f * 1e0, day, HEX(slash), HEX(tilde), HEX(first_of) FROM d.{table}"
+                    "SELECT DISTINCT f * 1e0, day, HEX(slash), HEX(tilde), HEX(first_of), HEX(joined) FROM d.{table}"
                 );
                 let found = sql::rows(&mut server, &read).await?;
                 ensure!(
-                    found == [["1.2345677614212036", "2020-02-31", "5C", "8FA2B7", "8FA2B7"]],
+                    found
+                        == [[
+                            "1.2345677614212036",
+                            "2020-02-31",
+                            "5C",
+                            "8FA2B7",
+                            "8FA2B7",
+                            "61C3A9"
+                        ]],
                     "{table} on {shard}: {found:?}"
                 );
             }

@@ -447,7 +447,8 @@ impl TypedValue {
     pub fn assigned(&self, storage: Storage) -> String {
         match (self.converted(storage), &self.kind) {
             (Some(converted), _) => converted.sql(),
-            (None, Kind::Real { .. } | Kind::Packed(..)) => self.bare(),
+            (None, Kind::Real { .. }) => self.bare(),
+            (None, Kind::Packed(..)) if storage != Storage::Text => self.bare(),
             (None, _) => self.typed(),
         }
     }

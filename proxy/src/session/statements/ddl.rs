@@ -52,7 +52,7 @@ use crate::{
 use new_names::check_new_names;
 use prepare::first_shard;
 use shardline_backend::BackendStatement;
-use shardline_ddl::{foreign_keys, sharding};
+use shardline_ddl::{foreign_keys, introduced_strings, sharding};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeError},
@@ -77,6 +77,16 @@ impl Session {
         sql: &[u8],
         position: Position,
     ) -> Result<(), Failure> {
+        let has_columns = matches!(
+            ddl.kind,
+            DdlKind::CreateTable { .. }
+                | DdlKind::CreateTableAs { .. }
+                | DdlKind::AlterTable { .. }
+        );
+        let rewritten = (has_columns && self.exec.mode.is_mariadb())
+            .then(|| introduced_strings::rewrite_defaults(&ddl.sql, self.exec.mode));
+        let rewritten = rewritten.flatten().map(|sql| Ddl { kind: ddl.kind.clone(), sql });
+        let ddl = rewritten.as_ref().unwrap_or(ddl);
         match &ddl.kind {
             DdlKind::CreateTableAs { table, .. } if self.exec.is_temporary(table) => {
                 let what =

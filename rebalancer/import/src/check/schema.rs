@@ -96,6 +96,7 @@ pub(super) async fn check(
                 table.create = schema.create;
             }
         }
+        report_damaged_defaults(&name, &table.create, report);
         if let Some(change) = dialect.changed_in_table(&table.create) {
             report_collation(&format!("table {name}"), &change, dialect, report);
         }
@@ -284,6 +285,18 @@ fn check_table(
                 "Convert the table to another collation.",
             ),
         }
+    }
+}
+
+fn report_damaged_defaults(table: &Name, create: &str, report: &mut Report) {
+    let shown = ShownTable::parse(create);
+    for column in shardline_ddl::introduced_strings::damaged_defaults(&shown) {
+        let message = format!(
+            "The default of column {} of {table} may have a non-ASCII string that the server prints as digits.",
+            column.name
+        );
+        let fix = "If so, write that string as CONVERT(x'..' USING charset) on the source.";
+        report.add(Warning, "table", message, fix);
     }
 }
 

@@ -18,14 +18,14 @@ UNLOCK TABLES;
 SELECT id, HEX(vb), HEX(fb), HEX(emoji), HEX(jp), HEX(l1), e + 0, f + 0e0, UNIX_TIMESTAMP(ts), called, HEX(slash), more, bits + 0 FROM xd ORDER BY id;
 SELECT * FROM xd_log ORDER BY id, what;
 CREATE TABLE xd_members (id INT NOT NULL PRIMARY KEY, slash VARCHAR(5) CHARACTER SET sjis DEFAULT x'5c', e ENUM('a', 'b😀', 'c\\d') CHARACTER SET utf8mb4, s SET('a', 'b😀', 'c\\d') CHARACTER SET utf8mb4 /*M! , b ENUM(x'ff', x'41fe') CHARACTER SET binary DEFAULT x'41fe', u UUID DEFAULT '11223344-5566-1788-99aa-bbccddeeff00', i INET6 DEFAULT '::1' */) /*!999999 SHARD BY HASH (id) */;
-CREATE TRIGGER xd_members_in BEFORE INSERT ON xd_members FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'm', CONCAT_WS(' ', HEX(NEW.slash), HEX(NEW.e), HEX(NEW.s) /*M! , HEX(NEW.b), HEX(NEW.u), NEW.u, HEX(NEW.i), NEW.i */));
+CREATE TRIGGER xd_members_in BEFORE INSERT ON xd_members FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'm', CONCAT_WS(' ', HEX(NEW.slash), HEX(NEW.e), HEX(NEW.s) /*M! , HEX(NEW.b), HEX(NEW.u), NEW.u, HEX(CAST(NEW.u AS BINARY)), HEX(NEW.i), NEW.i */));
 INSERT INTO xd_members (id, e, s /*M! , b */) VALUES (1, 2, 6 /*M! , 1 */), (2, 1 + 2, 0 /*M! , DEFAULT */);
 SELECT id, HEX(slash), e + 0, s + 0 FROM xd_members ORDER BY id;
 SELECT * FROM xd_log WHERE what = 'm' ORDER BY id;
-CREATE TABLE xd_words (id INT NOT NULL PRIMARY KEY, a VARCHAR(9) DEFAULT (NULL), b VARCHAR(9) DEFAULT 'NULL', c VARCHAR(9) DEFAULT (TRUE), d VARCHAR(9) DEFAULT (1e2), e BLOB DEFAULT (0xff00fe), f INT DEFAULT (0x10), g INT DEFAULT -1, h VARCHAR(3) CHARACTER SET ujis DEFAULT x'8fa2b7', i DATE DEFAULT '2020-01-01') /*!999999 SHARD BY HASH (id) */;
-CREATE TRIGGER xd_words_in BEFORE INSERT ON xd_words FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'w', CONCAT_WS(' ', QUOTE(NEW.a), QUOTE(NEW.b), NEW.c, NEW.d, HEX(NEW.e), NEW.f, NEW.g, HEX(NEW.h), NEW.i));
+CREATE TABLE xd_words (id INT NOT NULL PRIMARY KEY, a VARCHAR(9) DEFAULT (NULL), b VARCHAR(9) DEFAULT 'NULL', c VARCHAR(9) DEFAULT (TRUE), d VARCHAR(9) DEFAULT (1e2), e BLOB DEFAULT (0xff00fe), f INT DEFAULT (0x10), g INT DEFAULT -1, h VARCHAR(3) CHARACTER SET ujis DEFAULT x'8fa2b7', i DATE DEFAULT '2020-01-01', j INT(6) ZEROFILL DEFAULT 42, k BIT(16) DEFAULT 258, l YEAR DEFAULT 0, m VARCHAR(9) DEFAULT (CONCAT('xE9', 'a')), o VARCHAR(9) CHARACTER SET utf8mb4 /*M! DEFAULT (CONCAT('a', _utf8mb4'é')) */) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER xd_words_in BEFORE INSERT ON xd_words FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'w', CONCAT_WS(' ', QUOTE(NEW.a), QUOTE(NEW.b), NEW.c, NEW.d, HEX(NEW.e), NEW.f, NEW.g, HEX(NEW.h), NEW.i, HEX(CAST(NEW.j AS BINARY)), HEX(CAST(NEW.k AS BINARY)), HEX(CAST(NEW.l AS BINARY)), NEW.m, HEX(NEW.o)));
 INSERT INTO xd_words (id) VALUES (1), (2);
-SELECT id, a, b, c, d, HEX(e), f, g, HEX(h), i FROM xd_words ORDER BY id;
+SELECT id, a, b, c, d, HEX(e), f, g, HEX(h), i, m, HEX(o) FROM xd_words ORDER BY id;
 SELECT * FROM xd_log WHERE what = 'w' ORDER BY id;
 CREATE TABLE xd_key (k VARBINARY(4) NOT NULL DEFAULT x'80', n INT, KEY (k)) /*!999999 SHARD BY HASH (k) */;
 #! refused
