@@ -63,6 +63,8 @@ pub(super) struct Conversion {
     reads_clock: bool,
     /// Whether some of those values must pass the mode's checks of dates.
     checks_dates: bool,
+    /// Conditions that hold for every row, but fail as the expression of a new column does.
+    pub(super) expression_checks: String,
     /// Whether this is for the rows of [`Self::for_fitting_rows`].
     rows_fit: bool,
 }
@@ -114,6 +116,7 @@ impl Conversion {
             preserved: stored
                 .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))
                 .unwrap_or_default(),
+            expression_checks: String::new(),
             rows_fit: false,
             pairs,
             identity,
@@ -154,6 +157,27 @@ impl Conversion {
         {
             self.pairs.iter_mut().for_each(|it| it.target.is_nullable |= it.source.is_nullable);
         }
+    }
+
+    /// MariaDB's INSERT .. SELECT hides a string that a stored generated column cannot read as a number,
+    /// which its ALTER TABLE rejects. So the query evaluates new expressions over unchanged columns too.
+    pub(super) fn check_new_expressions(&mut self, source: &TableSchema, target: &TableSchema) {
+        let is_copied = |column: &ColumnSchema| {
+            let is_same = |it: &ColumnPair| it.source.name == column.name && it.is_unchanged();
+            self.pairs.iter().any(|it| it.target.name == column.name && is_same(it))
+        };
+        let is_checked = |column: &&ColumnSchema| {
+            let mut inputs =
+                target.columns.iter().filter(|it| column.expression.contains(&quoted(&it.name)));
+            column.generated == Generated::Stored
+                && !column.expression.is_empty()
+                && source.columns.iter().all(|it| it.expression != column.expression)
+                && inputs.all(is_copied)
+        };
+        let checked =
+            target.columns.iter().filter(is_checked).filter(|_| self.mode.contains("STRICT_"));
+        self.expression_checks =
+            checked.map(|it| format!(" AND IFNULL(LENGTH({}), 0) >= 0", it.expression)).collect();
     }
 
     /// Literals of keys are in UTC.

@@ -468,8 +468,10 @@ async fn read_conversion(
             table: job.sql_name(),
             reason: "a column is missing on this shard; cancel the job".to_owned(),
         })?;
-    if session.family() == Family::Mysql && direction == Direction::Forward {
-        conversion.keep_nulls_if_in_place();
+    match (direction, session.family()) {
+        (Direction::Forward, Family::Mysql) => conversion.keep_nulls_if_in_place(),
+        (Direction::Forward, _) => conversion.check_new_expressions(&source, &target),
+        (Direction::Reverse, _) => {}
     }
     Ok(conversion)
 }

@@ -131,7 +131,11 @@ impl CopySql {
     }
 
     fn insert(&self, conversion: &Conversion, condition: &str) -> String {
-        self.insert_with(conversion, &self.mapping.constants, &format!("WHERE {condition}"))
+        let rest = match conversion.expression_checks.as_str() {
+            "" => format!("WHERE {condition}"),
+            checks => format!("WHERE ({condition}){checks}"),
+        };
+        self.insert_with(conversion, &self.mapping.constants, &rest)
     }
 
     fn copies_of(&self, keys: &[RowKey]) -> String {

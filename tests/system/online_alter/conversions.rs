@@ -474,6 +474,16 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_column_rejects_a_string_that_is_no_number() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, v VARCHAR(9)", "VALUES (1, '12,50'), (2, '1')").await?;
+        let difference = pair.compare("STRICT_ALL_TABLES", "ADD n INT AS (v + 0) STORED").await?;
+        ensure!(difference.is_none(), "{difference:?}");
+        ensure!(sql::error_of(&mut pair.proxy, "SELECT n FROM t").await? == 1054);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn new_columns_follow_the_locale_of_the_session() -> Result<()> {
         let mut pair = Pair::start().await?;
         pair.fill("id INT PRIMARY KEY, day DATE", "VALUES (1, '2020-03-01')").await?;
