@@ -68,6 +68,11 @@ impl AsciiUnsafeCharset {
         Ok(utf8)
     }
 
+    /// Whether valid text has the same bytes after a conversion to UTF-8 and back.
+    pub fn survives_conversion(self, text: &[u8]) -> bool {
+        self.utf8(text).is_ok_and(|utf8| *self.encoding().encode(&utf8).0 == *text)
+    }
+
     /// Whether the servers encode `character` as the encoding library does.
     fn has(self, character: char) -> bool {
         match (self, character) {
@@ -139,6 +144,13 @@ mod tests {
         let text = AsciiUnsafeCharset::Gbk.statement(sql, SqlMode::default()).unwrap();
         assert_eq!(String::from_utf8_lossy(&text), "SELECT '誠', _binary x'D55C', 'a\\'b'");
         assert_eq!(AsciiUnsafeCharset::Cp932.utf8(b"\x95\x5c").unwrap(), "表");
+    }
+
+    #[test]
+    fn a_second_code_of_a_character_does_not_survive() {
+        assert!(AsciiUnsafeCharset::Cp932.survives_conversion(b"a\xfa\x5c\x81\xe0"));
+        assert!(!AsciiUnsafeCharset::Cp932.survives_conversion(b"\xed\x40"));
+        assert!(!AsciiUnsafeCharset::Cp932.survives_conversion(b"\x87\x90"));
     }
 
     #[test]

@@ -25,7 +25,7 @@ use shardline_model::{
     table_definition::TableSharding,
 };
 use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local_index};
-use shardline_router::lexer::charset::is_allowed_for_clients;
+use shardline_router::lexer::{charset::is_allowed_for_clients, multibyte::AsciiUnsafeCharset};
 use shardline_router::{
     clause,
     lexer::{Lexer, SqlMode},
@@ -300,6 +300,20 @@ fn report_damaged_defaults(table: &Name, create: &str, report: &mut Report) {
     }
 }
 
+/// The proxy converts some client character sets to UTF-8, which merges the codes of a character.
+fn report_second_codes(object: &Object, report: &mut Report) {
+    let charset = object.definition.settings.as_ref().map_or("", |it| &it.character_set);
+    let converted = AsciiUnsafeCharset::of(charset);
+    if converted.is_some_and(|it| !it.survives_conversion(&object.definition.statement())) {
+        let (word, name) = (object.kind.word(), &object.name);
+        let message =
+            format!("The {word} {name} has {charset} characters whose bytes would change.");
+        let fix =
+            format!("Create it again with such strings in hexadecimal, as in _{charset} x'8790'.");
+        report.add(Obstacle, "character_set", message, fix);
+    }
+}
+
 fn report_collation(object: &str, change: &str, dialect: &Dialect, report: &mut Report) {
     let message = format!("The {object} would compare strings differently: {change}.");
     let severity = if dialect.keeps_collations { Obstacle } else { Warning };
@@ -422,6 +436,7 @@ async fn check_objects(
                     "Change or drop it.",
                 );
             }
+            report_second_codes(&object, report);
             if let Some(change) = dialect.changed_in_program(&object) {
                 report_collation(&format!("{word} {name}"), &change, dialect, report);
             }
