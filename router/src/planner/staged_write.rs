@@ -371,10 +371,10 @@ impl<'a> StagedCopies<'a> {
     fn copy(&self, from: &str, to: &str) -> String {
         let names =
             self.columns.iter().map(|c| quote_identifier(&c.name)).collect::<Vec<_>>().join(",");
-        // A server copies a SET as text, which loses an empty member.
+        // A server copies these as text, which loses an empty member, or one that equals another.
         let value =
             |column: &FetchColumn| match self.table.column(&column.name).map(|it| it.type_name()) {
-                Some("set") => columns::read(column, ""),
+                Some("set" | "enum") => columns::read(column, ""),
                 _ => quote_identifier(&column.name),
             };
         let values = self.columns.iter().map(value).collect::<Vec<_>>().join(",");

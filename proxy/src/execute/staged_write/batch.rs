@@ -100,7 +100,11 @@ impl Batch {
             let columns = outcome.columns.iter().filter(|column| !is_key(&column.name));
             let set = columns.map(|column| {
                 let name = quote_identifier(&column.name);
-                format!("{name}=VALUES({name})")
+                match column.codec {
+                    // As text, a member could become an earlier one that equals it.
+                    ColumnCodec::Ordinal => format!("{name}=CAST(VALUES({name}) AS UNSIGNED)"),
+                    _ => format!("{name}=VALUES({name})"),
+                }
             });
             let set: Vec<String> = set.collect();
             self.text(&format!(" ON DUPLICATE KEY UPDATE {}", set.join(",")));

@@ -27,6 +27,16 @@ CREATE TRIGGER xd_words_in BEFORE INSERT ON xd_words FOR EACH ROW INSERT INTO xd
 INSERT INTO xd_words (id) VALUES (1), (2);
 SELECT id, a, b, c, d, HEX(e), f, g, HEX(h), i, m, HEX(o) FROM xd_words ORDER BY id;
 SELECT * FROM xd_log WHERE what = 'w' ORDER BY id;
+-- Members that equal each other.
+SET sql_mode = '';
+CREATE TABLE xd_equal (id INT PRIMARY KEY, u INT, n INT, e ENUM('a', 'A'), UNIQUE (u)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO xd_equal VALUES (1, 1, 0, 2), (2, 2, 0, 1), (3, 3, 0, 0);
+UPDATE xd_equal a JOIN xd_equal b ON a.id = b.u SET a.u = a.u + 10;
+CREATE TRIGGER xd_equal_up AFTER UPDATE ON xd_equal FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'e', NEW.u);
+INSERT IGNORE INTO xd_equal (id, u) VALUES (1, 7), (3, 8);
+SELECT id, u + 0, e + 0 FROM xd_equal ORDER BY id;
+DROP TABLE xd_equal;
+SET sql_mode = DEFAULT;
 CREATE TABLE xd_key (k VARBINARY(4) NOT NULL DEFAULT x'80', n INT, KEY (k)) /*!999999 SHARD BY HASH (k) */;
 #! refused
 INSERT INTO xd_key (n) VALUES (1);
