@@ -122,6 +122,18 @@ impl DefinitionEntry {
         });
     }
 
+    /// Returns an event with `ALTER EVENT` as its statement. A server gives an event the definer and
+    /// the settings of the session that alters it, so this must run as a [`Creation`].
+    pub fn with_status(&self, status: &str) -> Self {
+        let (create, mut altered) = (self.statement(), self.clone());
+        let tokens = leading_tokens(&create);
+        let name = self.kind_token(&tokens).map_or(&[][..], |at| tokens.text(at + 1));
+        let definer = self.definer_range(&tokens).map_or(&[][..], |range| &create[range]);
+        let parts = [b"ALTER ", definer, b"EVENT ", name, b" ", status.as_bytes()];
+        altered.set_statement(&parts.concat());
+        altered
+    }
+
     /// Returns a view under another name; `None` if that cannot be written in its character set.
     pub fn view_named(&self, name: &str) -> Option<Self> {
         let mut view = Self { name: name.to_owned(), ..self.clone() };
@@ -222,6 +234,15 @@ mod tests {
             object.set_definer("");
             assert_eq!(object.create, format!("{before}{after}"));
         }
+    }
+
+    #[test]
+    fn a_change_of_status_keeps_the_definer_and_the_bytes_of_the_name() {
+        let event = object("EVENT", b"CREATE DEFINER=`a`@`%` EVENT `\xe9` ON SCHEDULE EVERY 1 DAY");
+        let mut altered = event.with_status("ENABLE");
+        assert_eq!(altered.statement(), b"ALTER DEFINER=`a`@`%` EVENT `\xe9` ENABLE");
+        altered.set_definer("");
+        assert_eq!(altered.statement(), b"ALTER EVENT `\xe9` ENABLE");
     }
 
     #[test]

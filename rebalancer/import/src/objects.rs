@@ -127,23 +127,23 @@ impl Server {
         }
         let has_definer =
             self.side != Side::Source || definers::for_source(&mut object, self).await?;
-        match self.run_create(&object.definition).await {
-            Err(error) if error.code() == Some(DEFINER_DENIED) => {
-                object.definition.set_definer("");
-                self.run_create(&object.definition).await.map(|()| false)
-            }
-            created => created.map(|()| has_definer),
-        }
+        Ok(self.run_as_definer(object.definition).await? && has_definer)
     }
 
-    /// Enables or disables an event, and keeps its definer if the account may.
+    /// Enables or disables an event. It keeps its settings, and its definer if the account may.
     pub(crate) async fn set_event(&mut self, name: &Name, status: &str) -> Result<()> {
         let event = self.object(ObjectKind::Event, name).await?;
-        let alter = |definer: &str| format!("ALTER {definer} EVENT {} {status}", name.quoted());
-        let own = alter(event.definition.definer_clause().unwrap_or_default());
-        match self.run_unless(own.as_bytes(), &[DEFINER_DENIED]).await? {
-            true => Ok(()),
-            false => self.run(alter("")).await,
+        self.run_as_definer(event.definition.with_status(status)).await.map(drop)
+    }
+
+    /// Returns false if the session's account had to replace the definer.
+    async fn run_as_definer(&mut self, mut object: DefinitionEntry) -> Result<bool> {
+        match self.run_create(&object).await {
+            Err(error) if error.code() == Some(DEFINER_DENIED) => {
+                object.set_definer("");
+                self.run_create(&object).await.map(|()| false)
+            }
+            created => created.map(|()| true),
         }
     }
 }

@@ -9,12 +9,15 @@ use shardline_tests::{
 use std::time::Duration;
 
 const EVENT: &str = "SELECT status FROM information_schema.events WHERE event_schema = 'shop'";
+const EVENT_SETTINGS: &str = "SELECT character_set_client, collation_connection, sql_mode, time_zone \
+     FROM information_schema.events WHERE event_schema = 'shop'";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_notice_neither_the_cutover_nor_the_rollback() -> Result<()> {
     let (source, (mut cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
     fill(&source).await?;
     let mut old = source.server.connect().await?;
+    let event_settings = sql::rows(&mut old, EVENT_SETTINGS).await?;
     let has_sequence = !source.is_mysql;
     if has_sequence {
         sql::run(&mut old, &["CREATE SEQUENCE shop.numbers", "DO NEXTVAL(shop.numbers)"]).await?;
@@ -111,6 +114,10 @@ async fn clients_notice_neither_the_cutover_nor_the_rollback() -> Result<()> {
         last = next;
         let events = [sql::value(&mut old, EVENT).await?, sql::value(&mut root, EVENT).await?];
         ensure!(events.map(|it| it == "ENABLED") == [serves_old, !serves_old], "after the {verb}");
+        for side in [&mut old, &mut root] {
+            let found = sql::rows(side, EVENT_SETTINGS).await?;
+            ensure!(found == event_settings, "after the {verb}: {found:?}");
+        }
     }
     ensure!(import.json("verify 1").await?["verification"]["differing"] == 0);
     let outcome = checker.end().await?;

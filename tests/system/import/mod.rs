@@ -67,7 +67,9 @@ async fn fill(source: &Source) -> Result<()> {
         "CREATE DEFINER = owner VIEW a_fewer AS SELECT * FROM z_some WHERE id < 3",
         "CREATE DEFINER = owner PROCEDURE take_ticket(OUT id INT) \
          BEGIN INSERT INTO ticket (v) VALUES (1); SET id = LAST_INSERT_ID(); END",
+        "SET NAMES latin1 COLLATE latin1_bin",
         "CREATE DEFINER = owner EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM ticket",
+        "SET NAMES utf8mb4",
     ];
     sql::run(&mut own, &statements).await?;
     checker::create_tables(&mut own).await

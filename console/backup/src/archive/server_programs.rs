@@ -1,7 +1,9 @@
 //! Prepares the programs that a recovered server runs itself: triggers, and those from before the cluster.
 
+use crate::logical::{objects, session::Session};
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_model::{catalog::ServerAddress, sql::quote_identifier};
+use shardline_mysql::account::Account;
 use std::collections::BTreeSet;
 
 const DEFINERS: [&str; 3] = [
@@ -33,11 +35,22 @@ pub(super) async fn create_definers(server: &mut Server) -> Result<(), Operation
 }
 
 /// A physical dump and a binlog have a server's own events enabled.
-pub(super) async fn disable_events(server: &mut Server) -> Result<(), OperationError> {
+pub(super) async fn disable_events(
+    address: &ServerAddress,
+    login: &Account,
+) -> Result<(), OperationError> {
+    let mut server = Session::on_server(address, login).await?;
     let list =
         "SELECT event_schema, event_name FROM information_schema.events WHERE status = 'ENABLED'";
-    for row in server.texts(list).await? {
-        server.run(&format!("ALTER EVENT {} DISABLE", quote_qualified(&row[0], &row[1]))).await?;
+    let enabled = server.texts(list).await?;
+    let databases = Vec::from_iter(BTreeSet::from_iter(enabled.iter().map(|row| row[0].clone())));
+    let is_enabled =
+        |_: &str, database: &str, name: &str| enabled.iter().any(|row| row == &[database, name]);
+    for event in objects::read_verbatim(&mut server, &["EVENT"], &databases, is_enabled).await? {
+        if let Some(error) = objects::create_one(&mut server, &event.with_status("DISABLE")).await?
+        {
+            return Err(error);
+        }
     }
     Ok(())
 }

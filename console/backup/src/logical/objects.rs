@@ -139,7 +139,7 @@ pub async fn create(
 }
 
 /// Creates an object under its own settings, and puts the session's back. Returns its rejection.
-async fn create_one(
+pub(crate) async fn create_one(
     session: &mut Session,
     object: &DefinitionEntry,
 ) -> Result<Option<OperationError>, OperationError> {
