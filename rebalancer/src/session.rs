@@ -48,7 +48,7 @@ impl Query for Session {
     }
 }
 
-fn unreadable(error: ReadError<MoveError>) -> MoveError {
+pub(crate) fn unreadable(error: ReadError<MoveError>) -> MoveError {
     match error {
         ReadError::Query(error) => error,
         ReadError::Inexact { table, reason } => MoveError::Row { table, reason },

@@ -110,8 +110,11 @@ pub trait DefinitionSource {
     /// Whether CHECK constraint names are unique in their database, as on MySQL.
     fn has_global_check_names(&self) -> bool;
 
-    /// Parses the foreign keys and CHECK constraints in the SHOW CREATE TABLE output of `table`.
-    fn constraints(table: &str, definition: &str) -> Vec<Constraint>;
+    /// Reads the foreign keys and CHECK constraints of a table, with the exact bytes of their strings.
+    fn constraints(
+        &mut self,
+        table: &Table,
+    ) -> impl Future<Output = Result<Vec<Constraint>, Self::Error>> + Send;
 
     /// Spells out `collation` for the variables of a trigger that inherit their database's.
     fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String;
@@ -135,12 +138,12 @@ impl Attachments {
     ) -> Result<Self, S::Error> {
         let mut found = Self::default();
         let has_checks = source.has_global_check_names();
-        let own = constraints(source, table).await?.into_iter();
+        let own = source.constraints(table).await?.into_iter();
         found.own = own.filter(|it| has_checks || it.drop.starts_with("DROP FOREIGN")).collect();
         for (child, key) in catalog.children_of(table) {
             let drop = format!("DROP FOREIGN KEY {}", quote_identifier(&key.name));
             if child.id != table.id {
-                let all = constraints(source, child).await?;
+                let all = source.constraints(child).await?;
                 found.referencing.extend(all.into_iter().filter(|it| it.drop == drop));
             }
         }
@@ -203,20 +206,11 @@ impl Attachments {
             );
             let database = format!("USE {}", quote_identifier(&trigger.database));
             steps.extend([settings, database, trigger.create.clone()].map(SwapStep::new));
+            // The names come first: in a collation of utf16, no SQL mode is found.
+            steps.extend([SwapStep::new("SET NAMES utf8mb4"), SwapStep::settings()]);
         }
         steps
     }
-}
-
-/// Reads the foreign keys and CHECK constraints of a table.
-async fn constraints<S: DefinitionSource>(
-    source: &mut S,
-    table: &Table,
-) -> Result<Vec<Constraint>, S::Error> {
-    let name = quote_qualified(&table.database, &table.name);
-    let rows = source.texts(&format!("SHOW CREATE TABLE {name}")).await?;
-    let definition = rows.first().and_then(|row| row.get(1)).map_or("", String::as_str);
-    Ok(S::constraints(&name, definition))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Corrects the defaults and ENUM members in SHOW CREATE TABLE output from which a table may be
+//! Corrects the defaults, ENUM members and expressions in SHOW CREATE TABLE output from which a table may be
 //! created. The other lines stay as the session's time zone and SQL mode printed them.
 
 use super::{context::Shared, schema::name_of};
@@ -19,12 +19,14 @@ use std::{ops::Range, sync::Arc};
 
 /// Whether the server may have replaced or rounded something in this element.
 fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
-    let Some(column) = element.column() else { return false };
+    let Some(column) = element.column() else { return table.line(element).contains('?') };
     let has_default = column.default_literal().is_some() || column.has_default_expression();
     let has_text = !column.members().is_empty() || (has_default && column.type_name != "timestamp");
     let text = &table.text[column.name_end..element.span.end];
     let may_be_replaced = !text.is_ascii() || text.contains('?') || text.contains("x'");
-    (has_text && (may_be_replaced || has_legacy_charset(table.text)))
+    let has_moment = column.default_literal().is_some() && column.type_name == "timestamp";
+    (text.contains('?') && !has_moment)
+        || (has_text && (may_be_replaced || has_legacy_charset(table.text)))
         || (has_default && column.type_name == "float")
 }
 
@@ -51,15 +53,16 @@ pub(crate) async fn correct(
         Err(ReadError::Inexact { reason, .. }) => return Err(inexact(table, &reason).into()),
     };
     let exact = ShownTable::parse(&exact);
-    let line = |it: &Element| {
-        if is_suspect(&parsed, it) {
-            exact.column_line(&it.column()?.name)
-        } else {
-            Some(parsed.line(it))
+    let line = |(at, it): (usize, &Element)| match it.column() {
+        _ if !is_suspect(&parsed, it) => Some(parsed.line(it)),
+        Some(column) => exact.column_line(&column.name),
+        None => {
+            let is_same_shape = exact.elements.len() == parsed.elements.len();
+            is_same_shape.then(|| exact.line(&exact.elements[at]))
         }
     };
-    let lines: Option<Vec<_>> = parsed.elements.iter().map(line).collect();
-    Ok(parsed.with_lines(&lines.ok_or_else(|| inexact(table, "a column changed meanwhile"))?))
+    let lines: Option<Vec<_>> = parsed.elements.iter().enumerate().map(line).collect();
+    Ok(parsed.with_lines(&lines.ok_or_else(|| inexact(table, "it changed meanwhile"))?))
 }
 
 fn inexact(table: &TableName, reason: &str) -> SqlError {

@@ -112,6 +112,26 @@ pub async fn read_table<Q: Query>(
     Ok(schema)
 }
 
+/// Reads a table's definition with exact expressions and constraints. Unlike [`read_table`], it leaves
+/// defaults and members as the server prints them.
+///
+/// # Errors
+/// A statement fails, or its output cannot be parsed.
+pub async fn read_expressions<Q: Query>(
+    server: &mut Q,
+    database: &str,
+    name: &str,
+) -> Result<String, ReadError<Q::Error>> {
+    server.query(ENTER.as_bytes()).await?;
+    let table = quote_qualified(database, name);
+    let mut reader = Reader { server: &mut *server, database, name, table };
+    let read = reader.show().await.and_then(|shown| reader.text(&shown));
+    let left = server.query(LEAVE.as_bytes()).await;
+    let definition = read?;
+    left?;
+    Ok(definition)
+}
+
 struct Reader<'a, Q> {
     server: &'a mut Q,
     database: &'a str,
@@ -121,10 +141,18 @@ struct Reader<'a, Q> {
 }
 
 impl<Q: Query> Reader<'_, Q> {
-    async fn read(mut self) -> Result<TableSchema, ReadError<Q::Error>> {
+    async fn show(&mut self) -> Result<PrintedTable, ReadError<Q::Error>> {
         let rows = self.query(format!("SHOW CREATE TABLE {}", self.table)).await?;
         let sql = rows.first().map(|row| bytes(row, 1).to_vec()).unwrap_or_default();
-        let mut shown = PrintedTable::parse(sql).map_err(|error| self.inexact(error))?;
+        PrintedTable::parse(sql).map_err(|error| self.inexact(error))
+    }
+
+    fn text(&self, shown: &PrintedTable) -> Result<String, ReadError<Q::Error>> {
+        shown.text(0..shown.sql.len()).ok_or_else(|| self.inexact("not UTF-8"))
+    }
+
+    async fn read(mut self) -> Result<TableSchema, ReadError<Q::Error>> {
+        let mut shown = self.show().await?;
         let described = self.query(format!("SHOW FULL COLUMNS FROM {}", self.table)).await?;
         let names = shown.columns.iter().map(|column| column.name.as_bytes());
         if !names.eq(described.iter().map(|row| bytes(row, 0))) {
@@ -144,7 +172,7 @@ impl<Q: Query> Reader<'_, Q> {
             }
             columns.push(column);
         }
-        let create = shown.text(0..shown.sql.len()).ok_or_else(|| self.inexact("not UTF-8"))?;
+        let create = self.text(&shown)?;
         let (database, name) = (self.database.to_owned(), self.name.to_owned());
         Ok(TableSchema { database, name, create, columns })
     }

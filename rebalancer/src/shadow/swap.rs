@@ -5,12 +5,14 @@ use crate::{
     MoveError,
     cutover_preparation::Anchors,
     fault,
-    session::{READING, Session, WRITING},
+    session::{READING, Session, WRITING, unreadable},
     state::Direction,
 };
 use shardline_binlog::Family;
+use shardline_codec::definition::read_expressions;
 use shardline_model::{
-    catalog::Catalog,
+    catalog::{Catalog, Table},
+    sql::quote_qualified,
     swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
 use shardline_mysql::connection::text;
@@ -36,8 +38,10 @@ impl DefinitionSource for Session {
         self.family() == Family::Mysql
     }
 
-    fn constraints(table: &str, definition: &str) -> Vec<Constraint> {
-        ShownTable::parse(definition).detachable_constraints(table)
+    async fn constraints(&mut self, table: &Table) -> Result<Vec<Constraint>, MoveError> {
+        let read = read_expressions(self, &table.database, &table.name).await;
+        let name = quote_qualified(&table.database, &table.name);
+        Ok(ShownTable::parse(&read.map_err(unreadable)?).detachable_constraints(&name))
     }
 
     fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {

@@ -9,6 +9,7 @@ mod backup;
 mod damaged_programs;
 mod defaults;
 mod engines;
+mod expressions;
 mod import;
 mod imported_ddl;
 mod json_types;

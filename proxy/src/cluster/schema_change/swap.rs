@@ -7,7 +7,10 @@ use crate::{
     error::SqlError,
 };
 use shardline_backend::TextResult;
-use shardline_codec::{Query, ReadError, Row, definition::keeping_defaults};
+use shardline_codec::{
+    Query, ReadError, Row,
+    definition::{keeping_defaults, read_expressions},
+};
 use shardline_model::{
     catalog::Table,
     id::ShardId,
@@ -59,8 +62,11 @@ impl DefinitionSource for ShardDefinitions {
         !self.0.server_version().contains("MariaDB")
     }
 
-    fn constraints(table: &str, definition: &str) -> Vec<Constraint> {
-        ShownTable::parse(definition).detachable_constraints(table)
+    async fn constraints(&mut self, table: &Table) -> Result<Vec<Constraint>, ControlError> {
+        let read = read_expressions(self, &table.database, &table.name).await;
+        let definition = read.map_err(|error| error.into_error(ControlError::Unreachable))?;
+        let name = quote_qualified(&table.database, &table.name);
+        Ok(ShownTable::parse(&definition).detachable_constraints(&name))
     }
 
     fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {
