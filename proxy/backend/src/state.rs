@@ -84,7 +84,12 @@ impl Names {
 
     /// Returns a copy with `character_set_client` set to utf8mb4.
     pub fn with_utf8_client(&self) -> Self {
-        Names { client: "utf8mb4".into(), ..self.clone() }
+        self.with_client("utf8mb4")
+    }
+
+    /// Returns a copy with another `character_set_client`.
+    pub fn with_client(&self, charset: &str) -> Self {
+        Names { client: charset.into(), ..self.clone() }
     }
 
     /// Returns a copy with the client and results character sets set to utf8mb4.

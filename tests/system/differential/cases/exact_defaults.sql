@@ -37,6 +37,12 @@ INSERT IGNORE INTO xd_equal (id, u) VALUES (1, 7), (3, 8);
 SELECT id, u + 0, e + 0 FROM xd_equal ORDER BY id;
 DROP TABLE xd_equal;
 SET sql_mode = DEFAULT;
+-- Binary strings in a view.
+SET NAMES binary;
+CREATE VIEW xd_binary AS SELECT HEX('é') AS h, HEX(CONCAT('😀', 1)) AS j;
+SET NAMES utf8mb4;
+SELECT CAST(h AS CHAR), CAST(j AS CHAR) FROM xd_binary;
+DROP VIEW xd_binary;
 CREATE TABLE xd_key (k VARBINARY(4) NOT NULL DEFAULT x'80', n INT, KEY (k)) /*!999999 SHARD BY HASH (k) */;
 #! refused
 INSERT INTO xd_key (n) VALUES (1);

@@ -275,8 +275,10 @@ pub(super) async fn dry_run_view(
     let create = format!("CREATE VIEW {} {body}", crate::cluster::schema::full_name(&copy));
     let made = async |exec: &mut Executor| {
         // A server prints a view in the client character set of its creation.
-        let names = exec.state.names().with_utf8_client();
+        // MySQL would convert binary strings to that character set as if they were latin1.
+        let names = exec.state.names();
         let charset = names.collation().split('_').next().unwrap_or_default().to_owned();
+        let names = names.with_client(if charset == "binary" { "binary" } else { "utf8mb4" });
         exec.state.set_names(names);
         exec.on_shard(shard, create.as_bytes()).await?;
         let definition = super::read_definition(exec, shard, &copy).await?;
