@@ -61,11 +61,15 @@ impl Drop for JobRun {
 }
 
 /// A move's task, aborted on drop.
-struct MoveTask(JoinHandle<Result<(), String>>);
+struct MoveTask {
+    handle: JoinHandle<Result<(), String>>,
+    /// What the operator had requested when it started.
+    wish: DesiredState,
+}
 
 impl Drop for MoveTask {
     fn drop(&mut self) {
-        self.0.abort();
+        self.handle.abort();
     }
 }
 
@@ -88,8 +92,8 @@ impl JobRun {
             }
             let bytes_left = self.observe();
             self.pace.set_throttle(throttle(&job.state.throttle, unix_s(), bytes_left));
-            self.begin_moves();
-            let failed = self.reap_failed_move().await;
+            self.begin_moves(job.state.wish);
+            let failed = self.reap_failed_move(job.state.wish).await;
             if !self.update_phase(&job, failed).await {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -123,14 +127,14 @@ impl JobRun {
         left as u64
     }
 
-    fn begin_moves(&mut self) {
+    fn begin_moves(&mut self, wish: DesiredState) {
         let catalog = self.driver.meta.catalog();
         for one in catalog.transfers_of(self.id) {
             let (driver, pace) = (&self.driver, &self.pace);
             self.moves.entry(one.id).or_insert_with(|| {
                 let names = (self.id, one.id);
                 let (driver, pace) = (driver.clone(), pace.clone());
-                MoveTask(match one.kind {
+                let handle = match one.kind {
                     TransferKind::Rows => {
                         tokio::spawn(TransferRun::drive(driver, names, self.me, pace))
                     }
@@ -139,18 +143,25 @@ impl JobRun {
                     | TransferKind::RunningSchema => {
                         tokio::spawn(ShadowRun::drive(driver, one.id, self.me, pace))
                     }
-                })
+                };
+                MoveTask { handle, wish }
             });
         }
     }
 
     /// Reaps one finished move task, and returns its error if it failed.
-    async fn reap_failed_move(&mut self) -> Option<String> {
-        let ended = self.moves.iter().find(|(_, task)| task.0.is_finished()).map(|(id, _)| *id)?;
+    async fn reap_failed_move(&mut self, wish: DesiredState) -> Option<String> {
+        let ended =
+            self.moves.iter().find(|(_, task)| task.handle.is_finished()).map(|(id, _)| *id)?;
         let mut task = self.moves.remove(&ended)?;
         self.driver.status.lock().remove(&ended);
-        match (&mut task.0).await {
+        match (&mut task.handle).await {
             Ok(Ok(())) => None,
+            // The step may have begun before the cancellation, so a new task tries that once.
+            Ok(Err(error)) if wish == DesiredState::Cancel && task.wish != wish => {
+                tracing::warn!(job = %self.id, %error, "a step failed while its job was cancelled");
+                None
+            }
             Ok(Err(error)) => {
                 Some(match self.driver.meta.catalog().schema_changes.contains_key(&ended) {
                     true => error,
