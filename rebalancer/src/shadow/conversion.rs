@@ -6,14 +6,14 @@ use super::{
     column_pair::ColumnPair,
     compare::{is_identical, key_text},
 };
-use shardline_binlog::{literal::quote_identifier as quoted, undo::Generated};
+use shardline_binlog::{Family, literal::quote_identifier as quoted, undo::Generated};
 use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_model::{
     schema::SchemaSettings,
     shadow::{CLOCK_FUNCTIONS, RowMapping},
     sql::quote_string,
 };
-use shardline_syntax::ddl::ShownTable;
+use shardline_syntax::ddl::{Column, ShownTable};
 
 /// The name of the stage in the internal database.
 pub(crate) const STAGE_NAME: &str = "shadow_stage";
@@ -63,8 +63,10 @@ pub(super) struct Conversion {
     reads_clock: bool,
     /// Whether some of those values must pass the mode's checks of dates.
     checks_dates: bool,
-    /// Conditions that hold for every row, but fail as the expression of a new column does.
-    pub(super) expression_checks: String,
+    /// Whether the copied values must pass them.
+    checks_copied_dates: bool,
+    /// Expressions over an inserted row that fail as those of its new columns do.
+    pub(super) expression_checks: Vec<String>,
     /// Whether this is for the rows of [`Self::for_fitting_rows`].
     rows_fit: bool,
 }
@@ -116,7 +118,8 @@ impl Conversion {
             preserved: stored
                 .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))
                 .unwrap_or_default(),
-            expression_checks: String::new(),
+            expression_checks: Vec::new(),
+            checks_copied_dates: false,
             rows_fit: false,
             pairs,
             identity,
@@ -126,16 +129,19 @@ impl Conversion {
         })
     }
 
-    /// The expression that copies a source column. INSERT would copy a SET as text, which loses an
-    /// empty member.
+    /// The expression that copies a source column.
     pub(super) fn select(&self, name: &str) -> String {
-        let is_set = |it: &ColumnPair| {
-            it.source.name == name && it.source.data_type == "set" && it.is_unchanged()
-        };
-        if self.pairs.iter().any(is_set) {
-            format!("CAST({} AS UNSIGNED)", quoted(name))
-        } else {
-            quoted(name)
+        let pair = self.pairs.iter().find(|it| it.source.name == name && it.is_unchanged());
+        match pair.map(|it| it.source.data_type.as_str()) {
+            // INSERT would copy it as text, which loses an empty member.
+            Some("set") => format!("CAST({} AS UNSIGNED)", quoted(name)),
+            // Without these modes, INSERT checks no date that it copies to a column of the same type.
+            Some("date" | "datetime")
+                if self.checks_copied_dates && !self.mode.contains("NO_ZERO_") =>
+            {
+                format!("CONCAT({})", quoted(name))
+            }
+            _ => quoted(name),
         }
     }
 
@@ -152,32 +158,45 @@ impl Conversion {
     /// MySQL adds NOT NULL in place, which rejects a NULL. The stage is copied instead, which would
     /// give a TIMESTAMP the current time. So the INSERT into the target must get the NULL.
     pub(super) fn keep_nulls_if_in_place(&mut self) {
-        if self.mode.contains("STRICT_")
+        if self.is_strict()
             && self.pairs.iter().all(|it| it.source.declared_type == it.target.declared_type)
         {
             self.pairs.iter_mut().for_each(|it| it.target.is_nullable |= it.source.is_nullable);
         }
     }
 
-    /// MariaDB's INSERT .. SELECT hides a string that a stored generated column cannot read as a number,
-    /// which its ALTER TABLE rejects. So the query evaluates new expressions over unchanged columns too.
+    /// MariaDB's INSERT .. SELECT hides a string that a column's expression cannot read as a number, which
+    /// its ALTER TABLE rejects. So the INSERT also returns the expressions that compute something new.
     pub(super) fn check_new_expressions(&mut self, source: &TableSchema, target: &TableSchema) {
-        let is_copied = |column: &ColumnSchema| {
-            let is_same = |it: &ColumnPair| it.source.name == column.name && it.is_unchanged();
-            self.pairs.iter().any(|it| it.target.name == column.name && is_same(it))
+        if !self.is_strict() {
+            return;
+        }
+        let (old, new) = (ShownTable::parse(&source.create), ShownTable::parse(&target.create));
+        let is_indexed = |table: &ShownTable<'_>, name: &str| {
+            table.keys().iter().any(|key| key.parts.iter().any(|part| part.0 == name))
         };
-        let is_checked = |column: &&ColumnSchema| {
-            let mut inputs =
-                target.columns.iter().filter(|it| column.expression.contains(&quoted(&it.name)));
-            column.generated == Generated::Stored
-                && !column.expression.is_empty()
-                && source.columns.iter().all(|it| it.expression != column.expression)
-                && inputs.all(is_copied)
+        let is_converted =
+            |name: &String| self.changed().any(|it| it.target.name.to_lowercase() == *name);
+        let expression = |(column, parts): (&ColumnSchema, &Column)| {
+            let name = &column.name;
+            let is_new = source.columns.iter().all(|it| it.expression != column.expression)
+                || parts.reads.iter().any(is_converted);
+            let is_computed = match column.generated {
+                Generated::Stored => is_new,
+                Generated::Virtual => is_indexed(&new, name) && (is_new || !is_indexed(&old, name)),
+                Generated::No => self.pairs.iter().all(|it| it.target.name != *name),
+            };
+            let span = parts.expression().or_else(|| parts.default_value())?;
+            (is_computed && !parts.reads.is_empty()).then(|| new.text[span].trim())
         };
-        let checked =
-            target.columns.iter().filter(is_checked).filter(|_| self.mode.contains("STRICT_"));
-        self.expression_checks =
-            checked.map(|it| format!(" AND IFNULL(LENGTH({}), 0) >= 0", it.expression)).collect();
+        let checked = target.columns.iter().zip(new.columns()).filter_map(expression);
+        // A sequence would lose a value for each row.
+        let checked = checked.filter(|it| !it.contains("nextval("));
+        self.expression_checks = checked.map(|it| format!("LENGTH({it})")).collect();
+    }
+
+    fn is_strict(&self) -> bool {
+        self.mode.contains("STRICT_")
     }
 
     /// Literals of keys are in UTC.
@@ -220,7 +239,16 @@ impl Conversion {
         self.settings(|_| false, LENIENT, self.key_zone()) + ", timestamp = DEFAULT"
     }
 
-    /// The settings of an INSERT into the target. Copied dates are not checked again.
+    /// A new data type makes ALTER TABLE copy the table, and so check the dates of unchanged columns.
+    /// MariaDB does that only in the modes that reject zeros.
+    pub(super) fn check_copied_dates(&mut self, family: Family) {
+        let has_new_type = self.pairs.iter().any(|it| it.source.data_type != it.target.data_type);
+        self.checks_copied_dates = has_new_type
+            && self.is_strict()
+            && (family == Family::Mysql || self.mode.contains("NO_ZERO_"));
+    }
+
+    /// The settings of an INSERT into the target. Copied dates are checked only as by ALTER TABLE.
     pub(super) fn insert_settings(&self) -> String {
         let clock = if self.reads_clock {
             format!(", timestamp = {}", self.timestamp)
@@ -231,9 +259,11 @@ impl Conversion {
             return self.client_settings() + &clock;
         }
         let zone = if self.is_staged() { &self.zone } else { self.key_zone() };
-        let keeps =
-            |mode: &str| !mode.starts_with("NO_ZERO_") && (mode != PAD_CHAR || self.is_staged());
-        self.settings(keeps, LENIENT, zone) + &clock
+        let keeps = |mode: &str| mode != PAD_CHAR || self.is_staged();
+        if self.checks_copied_dates {
+            return self.settings(keeps, "NO_AUTO_VALUE_ON_ZERO", zone) + &clock;
+        }
+        self.settings(|mode| keeps(mode) && !mode.starts_with("NO_ZERO_"), LENIENT, zone) + &clock
     }
 
     /// The settings under which a conversion fails as the client's statement would.
@@ -255,7 +285,7 @@ impl Conversion {
         let mut statements = fill_stage(columns, sources);
         statements.push(match errors {
             Errors::Reported => self.client_settings(),
-            Errors::Ignored if self.mode.contains("STRICT_") => self.settings(
+            Errors::Ignored if self.is_strict() => self.settings(
                 |mode| mode.starts_with("TIME_") || mode == PAD_CHAR,
                 LENIENT,
                 &self.zone,

@@ -468,10 +468,12 @@ async fn read_conversion(
             table: job.sql_name(),
             reason: "a column is missing on this shard; cancel the job".to_owned(),
         })?;
-    match (direction, session.family()) {
-        (Direction::Forward, Family::Mysql) => conversion.keep_nulls_if_in_place(),
-        (Direction::Forward, _) => conversion.check_new_expressions(&source, &target),
-        (Direction::Reverse, _) => {}
+    if direction == Direction::Forward {
+        conversion.check_copied_dates(session.family());
+        match session.family() {
+            Family::Mysql => conversion.keep_nulls_if_in_place(),
+            Family::Mariadb => conversion.check_new_expressions(&source, &target),
+        }
     }
     Ok(conversion)
 }

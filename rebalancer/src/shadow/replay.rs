@@ -137,7 +137,8 @@ impl Replay {
                 (error.code, error.sql_state) = INVALID_USE_OF_NULL;
                 return Err(MoveError::Refused { error, side, what });
             }
-            written => Ok(written?.affected),
+            // An INSERT that returns its rows reports none as affected.
+            written => Ok(written.map(|it| it.affected.max(it.rows.len() as u64))?),
         };
         session.one(WHAT, &conversion.key_settings()).await?;
         if written.is_ok() {

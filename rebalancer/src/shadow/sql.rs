@@ -131,9 +131,9 @@ impl CopySql {
     }
 
     fn insert(&self, conversion: &Conversion, condition: &str) -> String {
-        let rest = match conversion.expression_checks.as_str() {
-            "" => format!("WHERE {condition}"),
-            checks => format!("WHERE ({condition}){checks}"),
+        let rest = match conversion.expression_checks.as_slice() {
+            [] => format!("WHERE {condition}"),
+            checks => format!("WHERE {condition} RETURNING {}", checks.join(", ")),
         };
         self.insert_with(conversion, &self.mapping.constants, &rest)
     }

@@ -450,6 +450,20 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_cancellation_ends_a_job_that_fails_at_the_same_time() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, v INT", "VALUES (1, 300)").await?;
+        sql::run(&mut pair.proxy, &["SET sql_mode = 'STRICT_ALL_TABLES'"]).await?;
+        for delay_ms in (0..300).step_by(20) {
+            let job = start(&mut pair.proxy, "ALTER TABLE t MODIFY v TINYINT ASYNC").await?;
+            tokio::time::sleep(std::time::Duration::from_millis(delay_ms)).await;
+            steer(&mut pair.proxy, "cancel", &job).await?;
+            pair.job(&job, &["cancelled"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_revert_names_the_row_with_a_null() -> Result<()> {
         let mut pair = Pair::start().await?;
         pair.fill("id INT PRIMARY KEY, v INT NOT NULL", "VALUES (1, 1)").await?;
@@ -474,12 +488,26 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_new_column_rejects_a_string_that_is_no_number() -> Result<()> {
+    async fn an_alter_rejects_the_strings_and_dates_that_one_server_rejects() -> Result<()> {
         let mut pair = Pair::start().await?;
-        pair.fill("id INT PRIMARY KEY, v VARCHAR(9)", "VALUES (1, '12,50'), (2, '1')").await?;
-        let difference = pair.compare("STRICT_ALL_TABLES", "ADD n INT AS (v + 0) STORED").await?;
-        ensure!(difference.is_none(), "{difference:?}");
-        ensure!(sql::error_of(&mut pair.proxy, "SELECT n FROM t").await? == 1054);
+        let (text, day) = (("VARCHAR(9)", "'12,50'"), ("DATE", "'0000-00-00'"));
+        for ((column, value), change) in [
+            (text, "ADD g INT AS (v + 0) STORED"),
+            (text, "ADD g INT DEFAULT (v + 0)"),
+            (text, "ADD g INT AS (v + 0), ADD KEY (g), MODIFY n BIGINT"),
+            (text, "MODIFY v VARCHAR(7) CHARSET latin1, ADD g INT AS (v + 0) STORED"),
+            (text, "CHANGE n m BIGINT, ADD g INT DEFAULT (m + 1)"),
+            (day, "MODIFY n BIGINT"),
+            (day, "MODIFY n TINYINT"),
+            (("DATETIME", "'2020-02-31'"), "MODIFY n BIGINT"),
+        ] {
+            for mode in ["STRICT_ALL_TABLES", "TRADITIONAL"] {
+                let columns = format!("id INT PRIMARY KEY, n INT, v {column}");
+                pair.fill(&columns, &format!("VALUES (1, 1, {value}), (2, 2, NULL)")).await?;
+                let difference = pair.compare(mode, change).await?;
+                ensure!(difference.is_none(), "{column}, {change}, {mode}: {difference:?}");
+            }
+        }
         Ok(())
     }
 
