@@ -1,6 +1,10 @@
 //! The state of a running stored procedure: variables, open blocks, cursors and condition handlers.
 //! No I/O: a session runs its statements.
 
+mod strings;
+
+pub use strings::StringSettings;
+
 use crate::value::{DataType, Storage, TypedValue, Value};
 use shardline_backend::TextResult;
 use shardline_error::SqlError;
@@ -10,6 +14,7 @@ use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
 };
+use strings::Strings;
 
 /// One call of a procedure.
 pub struct Frame {
@@ -21,6 +26,8 @@ pub struct Frame {
     pub documents: Vec<usize>,
     /// For each variable, the function that converts values to its declared type.
     pub conversions: Vec<Option<Conversion>>,
+    /// What its strings depend on.
+    pub strings: StringSettings,
     /// The variables that have been assigned.
     pub assigned: BTreeSet<usize>,
     /// Index of the next instruction.
@@ -99,6 +106,7 @@ impl Frame {
             values,
             documents: Vec::new(),
             conversions: Vec::new(),
+            strings: StringSettings::default(),
             assigned: BTreeSet::new(),
             at: 0,
             levels: Vec::new(),
@@ -115,20 +123,17 @@ impl Frame {
     }
 
     /// Returns `text` as SQL, with the variables' current values substituted.
-    pub fn written(&self, text: &SqlTemplate) -> Vec<u8> {
-        self.substitute(text, std::iter::empty())
+    pub fn written(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
+        self.substitute(text, catalog, std::iter::empty())
     }
 
     /// Like [`Frame::written`], for a statement that may assign variables to columns.
-    pub fn statement(
-        &self,
-        text: &SqlTemplate,
-        catalog: &Catalog,
-        database: Option<&str>,
-    ) -> Vec<u8> {
+    pub fn statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
+        let database = self.strings.database.as_deref();
         let columns = text.destinations.iter().map(|it| it.as_ref()?.column(catalog, database));
         self.substitute(
             text,
+            catalog,
             columns.map(|column| Some(DataType::of(&column?.column_type).storage())),
         )
     }
@@ -136,8 +141,10 @@ impl Frame {
     fn substitute(
         &self,
         text: &SqlTemplate,
+        catalog: &Catalog,
         mut destinations: impl Iterator<Item = Option<Storage>>,
     ) -> Vec<u8> {
+        let strings = Strings::of(self, text, catalog);
         let mut sql = Vec::new();
         for part in &text.parts {
             let (variable, form) = match part {
@@ -148,8 +155,10 @@ impl Frame {
                 Part::Value(variable, form) => (*variable, *form),
             };
             let Some(value) = self.values.get(variable) else { continue };
-            let text = match (form, destinations.next().flatten()) {
-                (ValueForm::Bare, storage) => storage
+            let destination = destinations.next().flatten();
+            let string = strings.sql(variable, form, destination);
+            let text = string.unwrap_or_else(|| match (form, destination) {
+                (ValueForm::Bare | ValueForm::Compared, storage) => storage
                     .and_then(|it| value.converted(it))
                     .map_or_else(|| value.bare(), |it| it.sql()),
                 (ValueForm::UnixTime, _) => value.unix_time(),
@@ -165,7 +174,7 @@ impl Frame {
                     Some(None) | None => value.typed(),
                 },
                 (ValueForm::Sorted, _) => format!("(SELECT {})", value.typed()),
-            };
+            });
             // Spaces separate the value from adjacent tokens.
             sql.extend([" ", &text, " "].concat().bytes());
         }

@@ -1,6 +1,7 @@
 //! The values that stored programs and row-by-row writes pass from one statement to the next.
 
 mod charset;
+mod collation;
 mod data_type;
 mod instant;
 mod json_type;
@@ -10,6 +11,7 @@ mod result_format;
 mod tests;
 mod typed;
 
+pub use collation::Collation;
 pub use data_type::{DataType, Storage};
 pub use instant::Instant;
 pub use literal::Value;

@@ -12,4 +12,6 @@ pub use shardline_binlog::{
     literal::{json_opaque, json_timestamp},
     undo::{Generated, UtcOffset},
 };
-pub use shardline_value::{ColumnCodec, SESSION, is_ascii, push_hex, push_json, push_quoted};
+pub use shardline_value::{
+    ColumnCodec, SESSION, is_ascii, is_utf8, push_hex, push_json, push_quoted,
+};

@@ -19,7 +19,7 @@ const OF_NUMBER: &str =
 const OF_JSON: &str =
     "JSON_OBJECT JSON_ARRAY JSON_SET JSON_INSERT JSON_REPLACE JSON_ARRAY_APPEND JSON_ARRAY_INSERT";
 
-/// The column that a value is assigned to.
+/// The column that a value is assigned to, or compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     /// The parts of the name of each table that may have it.
@@ -30,9 +30,23 @@ pub struct Destination {
 }
 
 impl Destination {
+    /// A column of one of these tables.
+    pub(super) fn named(name: String, tables: Vec<Vec<String>>) -> Self {
+        Self { tables, name: Some(name), position: 0 }
+    }
+
     /// Looks the column up; `None` if the catalog does not have its table.
     pub fn column<'c>(&self, catalog: &'c Catalog, database: Option<&str>) -> Option<&'c Column> {
-        self.tables.iter().find_map(|parts| {
+        self.candidates(catalog, database).next()
+    }
+
+    /// Returns the column of each table that has it.
+    pub fn candidates<'c>(
+        &self,
+        catalog: &'c Catalog,
+        database: Option<&str>,
+    ) -> impl Iterator<Item = &'c Column> {
+        self.tables.iter().filter_map(move |parts| {
             let (table, qualifier) = parts.split_last()?;
             let table =
                 catalog.table(qualifier.first().map(String::as_str).or(database)?, table)?;
@@ -44,7 +58,7 @@ impl Destination {
     }
 }
 
-fn parts(name: &ObjectName) -> Vec<String> {
+pub(super) fn parts(name: &ObjectName) -> Vec<String> {
     name.0.iter().filter_map(|part| Some(part.as_ident()?.value.clone())).collect()
 }
 

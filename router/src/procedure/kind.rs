@@ -55,6 +55,8 @@ pub enum Charset {
     Database,
     /// Specified in the declaration.
     Written {
+        /// The character set, if specified.
+        charset: Option<String>,
         /// The collation, if specified.
         collation: Option<String>,
     },
@@ -128,7 +130,8 @@ impl VariableType {
                 size.accept_kind(Comma);
             }
         }
-        let (mut unsigned, mut written, mut collation) = (false, false, None);
+        let (mut unsigned, mut written) = (false, false);
+        let (mut charset, mut collation) = (None, None);
         while !matches!(cursor.kind(), None | Some(Comma | Semicolon | RightParen))
             && !ends.iter().any(|end| cursor.is(end))
         {
@@ -136,7 +139,7 @@ impl VariableType {
                 unsigned = true;
             } else if cursor.accept_any(&["CHARACTER SET", "CHARSET"]) {
                 written = true;
-                cursor.index += 1;
+                charset = cursor.name_or_string();
             } else if cursor.accept("COLLATE") {
                 written = true;
                 collation = cursor.name_or_string();
@@ -190,7 +193,7 @@ impl VariableType {
         let charset = match (has_charset, written) {
             (false, _) => Charset::None,
             (true, false) => Charset::Database,
-            (true, true) => Charset::Written { collation },
+            (true, true) => Charset::Written { charset, collation },
         };
         Ok(VariableType::Declared { text, plain, charset })
     }

@@ -10,7 +10,7 @@ fn program(sql: &str) -> Procedure {
 fn shown(text: &SqlTemplate) -> String {
     let part = |part: &Part| match part {
         Part::Sql(sql) => String::from_utf8_lossy(sql).into_owned(),
-        Part::Value(variable, ValueForm::Bare) => format!("<{variable}>"),
+        Part::Value(variable, ValueForm::Bare | ValueForm::Compared) => format!("<{variable}>"),
         Part::Value(
             variable,
             ValueForm::Typed | ValueForm::Number | ValueForm::Text | ValueForm::Json,

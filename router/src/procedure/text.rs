@@ -11,8 +11,8 @@ use crate::{
     walk::Walk,
 };
 use sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, LimitClause, OrderByExpr, Query,
-    Select, SelectItem, SetExpr, Statement, Visitor,
+    BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, LimitClause, ObjectName,
+    OrderByExpr, Query, Select, SelectItem, SetExpr, Statement, Visitor,
 };
 use std::{
     collections::{BTreeMap, HashSet},
@@ -28,6 +28,10 @@ pub struct SqlTemplate {
     pub simple: Option<IntegerExpr>,
     /// The column that each variable is assigned to, if any, in textual order.
     pub destinations: Vec<Option<Destination>>,
+    /// Each variable that is compared with a column, and that column.
+    pub compared: Vec<(usize, Destination)>,
+    /// Whether it reads a column, or has a `COLLATE` clause.
+    pub has_other_collations: bool,
 }
 
 /// A fragment of a [`SqlTemplate`].
@@ -42,8 +46,10 @@ pub enum Part {
 /// How a variable's value is rendered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueForm {
-    /// A bare literal, usable for routing; the comparison or assignment determines its type.
+    /// A bare literal, usable for routing; the column that it meets determines its type.
     Bare,
+    /// A bare literal that is compared with something other than a column.
+    Compared,
     /// Converted to the variable's declared type.
     Typed,
     /// An expression that ORDER BY and GROUP BY cannot mistake for a column position.
@@ -188,6 +194,9 @@ fn with_places(
         bare: HashSet::new(),
         items: Vec::new(),
         converted: BTreeMap::new(),
+        compared: BTreeMap::new(),
+        tables: Vec::new(),
+        has_other_collations: false,
         destinations,
     };
     // This visitor never breaks.
@@ -229,6 +238,11 @@ struct VariableFinder<'a> {
     items: Vec<usize>,
     /// Pieces that an operator or function converts.
     converted: BTreeMap<usize, ValueForm>,
+    /// Pieces that are compared, each with the name of the other operand if that is a column.
+    compared: BTreeMap<usize, Option<String>>,
+    /// The parts of the name of each table.
+    tables: Vec<Vec<String>>,
+    has_other_collations: bool,
     /// Pieces that are assigned to a column.
     destinations: BTreeMap<usize, Destination>,
 }
@@ -263,6 +277,18 @@ fn place(expr: &Expr) -> Option<usize> {
 impl VariableFinder<'_> {
     fn bare<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) {
         self.bare.extend(exprs.into_iter().filter_map(place).map(|piece| (piece, true)));
+    }
+
+    fn compare<'e>(&mut self, values: impl IntoIterator<Item = &'e Expr>, other: &Expr) {
+        let column = match other {
+            Expr::Identifier(name) if (self.names)(&name.value).is_none() => Some(name),
+            Expr::CompoundIdentifier(parts) => parts.last(),
+            _ => None,
+        };
+        for piece in values.into_iter().filter_map(place) {
+            self.bare.insert((piece, true));
+            self.compared.insert(piece, column.map(|it| it.value.clone()));
+        }
     }
 
     fn sorted(&mut self, expr: &Expr) {
@@ -311,7 +337,11 @@ impl VariableFinder<'_> {
             }
             let bare = matches!(form, ValueForm::Typed | ValueForm::Shown)
                 && self.bare.contains(&(index, true));
-            let form = if bare { ValueForm::Bare } else { *form };
+            let form = match self.compared.get(&index) {
+                _ if !bare => *form,
+                Some(None) => ValueForm::Compared,
+                Some(Some(_)) | None => ValueForm::Bare,
+            };
             let form = self
                 .converted
                 .get(&index)
@@ -338,7 +368,19 @@ impl VariableFinder<'_> {
         parts.retain(|part| !matches!(part, Part::Sql(sql) if sql.is_empty()));
         let variables = self.found.keys().filter(|piece| !self.bare.contains(&(**piece, false)));
         let destinations = variables.map(|piece| self.destinations.get(piece).cloned()).collect();
-        SqlTemplate { parts, simple: None, destinations }
+        let compared = self.compared.iter().filter_map(|(piece, column)| {
+            Some((
+                self.found.get(piece)?.0,
+                Destination::named(column.clone()?, self.tables.clone()),
+            ))
+        });
+        SqlTemplate {
+            parts,
+            simple: None,
+            destinations,
+            compared: compared.collect(),
+            has_other_collations: self.has_other_collations,
+        }
     }
 }
 
@@ -358,6 +400,11 @@ impl Visitor for VariableFinder<'_> {
                 self.bare(row.content.iter());
             }
         }
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_relation(&mut self, name: &ObjectName) -> ControlFlow<()> {
+        self.tables.push(context::parts(name));
         ControlFlow::Continue(())
     }
 
@@ -390,15 +437,20 @@ impl Visitor for VariableFinder<'_> {
                 .extend(operands.into_iter().filter_map(place).map(|piece| (piece, form)));
         }
         match expr {
-            Expr::Identifier(name) => self.add(name, ValueForm::Typed),
+            Expr::Identifier(name) => {
+                self.has_other_collations |= (self.names)(&name.value).is_none();
+                self.add(name, ValueForm::Typed);
+            }
+            Expr::CompoundIdentifier(_) | Expr::Collate { .. } => self.has_other_collations = true,
             Expr::BinaryOp { left, op, right } => {
                 use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq, Spaceship};
                 if matches!(op, Eq | NotEq | Lt | LtEq | Gt | GtEq | Spaceship) {
-                    self.bare([&**left, &**right]);
+                    self.compare([&**left], right);
+                    self.compare([&**right], left);
                 }
             }
-            Expr::InList { list, .. } => self.bare(list),
-            Expr::Between { low, high, .. } => self.bare([&**low, &**high]),
+            Expr::InList { expr, list, .. } => self.compare(list, expr),
+            Expr::Between { expr, low, high, .. } => self.compare([&**low, &**high], expr),
             // VALUES(column) and DEFAULT(column) refer to columns.
             Expr::Function(call)
                 if matches!(&call.args, FunctionArguments::List(_))

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = &[
     ("settings", include_str!("cases/settings.sql")),
     ("defaults", include_str!("cases/defaults.sql")),
     ("exact_defaults", include_str!("cases/exact_defaults.sql")),
+    ("variable_collations", include_str!("cases/variable_collations.sql")),
     ("mysql", include_str!("cases/mysql.sql")),
     ("unions", include_str!("cases/unions.sql")),
     ("moments", include_str!("cases/moments.sql")),

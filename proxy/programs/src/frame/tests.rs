@@ -34,7 +34,7 @@ fn the_nearest_and_most_special_handler_takes_a_condition() {
         let mut frame = entered(sql);
         frame.raise(condition(number, state), 99).expect("a handler");
         let procedure::Instruction::Run(text) = &frame.procedure.code[frame.at] else { panic!() };
-        let text = String::from_utf8(frame.written(text)).expect("text");
+        let text = String::from_utf8(frame.written(text, &Catalog::default())).expect("text");
         frame.finish_handler();
         (text, frame.at, frame.condition().is_some())
     };

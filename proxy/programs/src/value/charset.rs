@@ -87,3 +87,18 @@ pub(super) fn decode(charset: &str, bytes: &[u8]) -> Option<String> {
     // UCS-2 stores a surrogate pair as two characters.
     (charset != "ucs2" || text.chars().all(|it| it.len_utf16() == 1)).then(|| text.into_owned())
 }
+
+/// The inverse of [`decode`]. `None` if only a server can convert the text.
+pub(super) fn encode(charset: &str, text: &str) -> Option<Vec<u8>> {
+    Some(match charset {
+        _ if shardline_codec::is_utf8(charset) || charset == "binary" => text.as_bytes().to_vec(),
+        "latin1" => {
+            let (bytes, _, is_lossy) = WINDOWS_1252.encode(text);
+            (!is_lossy).then(|| bytes.into_owned())?
+        }
+        "ucs2" | "utf16" => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        "utf16le" => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        "utf32" => text.chars().flat_map(|it| u32::from(it).to_be_bytes()).collect(),
+        _ => shardline_codec::is_ascii(charset, text.as_bytes()).then(|| text.into())?,
+    })
+}

@@ -215,7 +215,7 @@ impl TypedValue {
                 .unwrap_or(Kind::Literal),
         };
         let collation = match charset {
-            Charset::Written { collation } => collation.clone(),
+            Charset::Written { collation, .. } => collation.clone(),
             Charset::None | Charset::Database => None,
         };
         let json_type = JsonType::of(declared).filter(|_| !is_mariadb);
@@ -226,6 +226,26 @@ impl TypedValue {
     #[must_use]
     pub fn collated(self, collation: Option<&str>) -> Self {
         Self { collation: collation.map(str::to_owned), ..self }
+    }
+
+    /// The collation that a string was declared with, or was given.
+    pub fn collation(&self) -> Option<&str> {
+        self.collation.as_deref()
+    }
+
+    /// Whether it is a character string, and no date, document or address.
+    pub fn is_text(&self) -> bool {
+        matches!(self.literal, Value::Text(_) | Value::Encoded { .. })
+            && matches!(self.kind, Kind::Literal | Kind::Member(_) | Kind::Stored(_))
+    }
+
+    /// Returns the literal of a string that is no document.
+    pub fn string(&self) -> Option<&Value> {
+        let is_string = matches!(
+            self.literal.printed(),
+            Value::Text(_) | Value::Binary(_) | Value::Encoded { .. }
+        );
+        (is_string && self.kind != Kind::TextJson).then_some(&self.literal)
     }
 
     /// Marks a string as the value of a `JSON` column of MariaDB.

@@ -76,6 +76,7 @@ impl Session {
         let program = procedure::read_call(&sql, self.exec.mode);
         let program = program.map_err(|refusal| SqlError::refused(&refusal))?;
         let mut frame = Frame::new(Arc::new(program));
+        frame.strings = self.string_settings();
         self.affected = 0;
         let observed = self.exec.observed.clone();
         let run = self.run_program(&mut frame, statement.protocol).await;
@@ -160,7 +161,7 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         match instruction {
             Instruction::Run(text) => {
-                let sql = frame.statement(text, &self.exec.catalog(), self.exec.state.database());
+                let sql = frame.statement(text, &self.exec.catalog());
                 let mut done = self.run_inside(&sql, protocol).await;
                 if let Err(ProcedureStepError::Raised(condition)) = &done
                     && convert::lacks_conversion(&condition.error)
@@ -200,7 +201,7 @@ impl Session {
                     );
                 }
                 let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
-                let query = frame.written(&query);
+                let query = frame.written(&query, &self.exec.catalog());
                 frame.cursors.insert(*cursor, self.cursor_rows(&query).await?);
             }
             Instruction::Fetch { cursor, into } => {
@@ -271,7 +272,7 @@ impl Session {
         query: &SqlTemplate,
         into: &[Target],
     ) -> Result<(), ProcedureStepError> {
-        let query = frame.written(query);
+        let query = frame.written(query, &self.exec.catalog());
         if let Some(sql) = convert::into_user_variables(&query, into, self.exec.mode) {
             self.response(&sql).await?;
             self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
@@ -344,7 +345,9 @@ impl Session {
         if let Some(value) = frame.computed(condition) {
             return Ok(value.is_some_and(|value| value != 0));
         }
-        let sql = [b"SELECT (", frame.written(condition).as_slice(), b") IS TRUE"].concat();
+        let sql =
+            [b"SELECT (", frame.written(condition, &self.exec.catalog()).as_slice(), b") IS TRUE"]
+                .concat();
         let cell = subqueries::evaluate(self, &sql, async |it, sql| it.cell(sql).await).await?;
         Ok(cell.value.as_deref() == Some(b"1"))
     }
@@ -408,7 +411,9 @@ impl Session {
         frame: &Frame,
         text: &SqlTemplate,
     ) -> Result<String, ProcedureStepError> {
-        let cell = self.cell(&convert::as_query(&frame.written(text), self.exec.mode)).await?;
+        let cell = self
+            .cell(&convert::as_query(&frame.written(text, &self.exec.catalog()), self.exec.mode))
+            .await?;
         Ok(String::from_utf8_lossy(cell.value.as_deref().unwrap_or_default()).into_owned())
     }
 
@@ -502,6 +507,7 @@ impl Session {
         let mut frame = Frame::new(procedure.clone());
         let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
         frame.conversions = kinds.collect();
+        frame.strings = self.string_settings();
         self.prepare_conversions(&frame.conversions).await;
         let run = async {
             self.put(&mut frame, given).await?;
@@ -522,7 +528,7 @@ impl Session {
         for (number, direction) in procedure.parameters.iter().enumerate() {
             let target = arguments.get(number).and_then(|argument| argument.target.clone());
             let Some(target) = target.filter(|_| *direction != ParameterMode::In) else { continue };
-            self.put(caller, vec![(target, frame.values[number].clone())]).await?;
+            self.put(caller, vec![(target, frame.value(number))]).await?;
         }
         Ok(())
     }

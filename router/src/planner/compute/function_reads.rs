@@ -128,7 +128,7 @@ fn as_column(kind: &VariableType, function: &FunctionDefinition) -> Option<Colum
         (NativeValues::Texts(length), Charset::Database) => {
             (format!("varchar({length})"), Some(function.database_collation.clone()))
         }
-        (NativeValues::Texts(length), Charset::Written { collation }) => {
+        (NativeValues::Texts(length), Charset::Written { collation, .. }) => {
             (format!("varchar({length})"), Some(collation.as_ref()?.to_lowercase()))
         }
         _ => return None,

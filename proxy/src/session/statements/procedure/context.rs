@@ -15,6 +15,7 @@ use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
 use shardline_model::{catalog::Table, details::Trigger};
 use shardline_model::{definer::Definer, sql::quote_qualified};
+use shardline_programs::frame::StringSettings;
 use shardline_programs::value::ResultFormat;
 use shardline_router::trigger::BodyTraits;
 use shardline_router::{
@@ -252,6 +253,16 @@ impl Session {
         self.exec.state.set_names(inside);
         self.exec.state.set_database(Some(&name.database));
         Ok(before)
+    }
+
+    /// Returns the settings of the program whose context the session is in.
+    pub(super) fn string_settings(&self) -> StringSettings {
+        StringSettings {
+            database: self.exec.state.database().map(str::to_owned),
+            database_collation: self.text_collation.clone(),
+            connection_collation: self.exec.state.names().collation().to_owned(),
+            is_mariadb: self.exec.mode.is_mariadb(),
+        }
     }
 
     pub(super) fn leave_context(&mut self, before: CallerContext) {

@@ -113,19 +113,40 @@ impl Session {
             return Ok(TypedValue::of_integer(number));
         }
         if let Some(variable) = expression.variable() {
-            return Ok(frame.values[variable].clone());
+            return Ok(frame.value(variable));
         }
-        let expression = frame.written(expression);
+        let expression = frame.written(expression, &self.exec.catalog());
         if let VariableType::Declared { text, .. } = kind
             && let Some(number) = Value::of_bit_literal(&expression, DataType::of(text))
         {
             return Ok(number.into());
         }
         let value = self.evaluate_as(kind, &expression).await?;
-        if *kind != VariableType::Any {
-            self.check_strict_mode().await?;
+        if *kind == VariableType::Any {
+            return Box::pin(self.with_collation(value, &expression)).await;
         }
+        self.check_strict_mode().await?;
         Ok(value)
+    }
+
+    /// Gives a string the collation of its expression, which the branches of a CASE compare with.
+    async fn with_collation(
+        &mut self,
+        value: TypedValue,
+        expression: &[u8],
+    ) -> Result<TypedValue, ProcedureStepError> {
+        if !value.is_text() {
+            return Ok(value);
+        }
+        // A server does not evaluate the argument. It may lack a table, or a function's body.
+        let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY)"].concat();
+        let name = match self.query_any_shard(&sql).await {
+            Ok(found) => found.rows.concat().pop().flatten(),
+            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => None,
+            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
+        };
+        let name = name.and_then(|it| String::from_utf8(it.to_vec()).ok());
+        Ok(value.collated(name.as_deref()))
     }
 
     /// Evaluates SQL with as many digits as a variable of this type can take.
@@ -275,7 +296,7 @@ impl Session {
             Some(literal) => literal,
             None => {
                 let Some(conversion) = self.conversion(kind) else {
-                    frame.values[variable] = value.collated(None);
+                    frame.values[variable] = value;
                     return Ok(());
                 };
                 let mut converted = self.converted(&conversion, &value).await;

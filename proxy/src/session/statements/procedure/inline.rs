@@ -182,6 +182,7 @@ impl Session {
         let counters = (values.last_insert_id, values.found_rows, values.row_count);
         frame.conversions =
             frame.procedure.variables.iter().map(|it| self.conversion(&it.kind)).collect();
+        frame.strings = self.string_settings();
         self.prepare_conversions(&frame.conversions).await;
         let run = async {
             self.put(frame, given).await?;

@@ -98,7 +98,7 @@ impl Session {
             && !exec.state.is_serializable()
             && !exec.transaction.has_characteristics();
         let (mut body, mut is_privileged) = (BodyPlan::default(), false);
-        for (at, sql) in pushdown::statements(frame).filter(|_| is_plain)? {
+        for (at, sql) in pushdown::statements(frame, &catalog).filter(|_| is_plain)? {
             let instruction = (at, &frame.procedure.code[at]);
             is_privileged |=
                 self.plan_in_block(&sql, &catalog, |plan, note| body.add(instruction, plan, note))?;

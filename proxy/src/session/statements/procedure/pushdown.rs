@@ -5,6 +5,7 @@
 use super::frame::Frame;
 use crate::execute::{block::Block, transaction::write_set::WriteSetEntry};
 use shardline_model::{
+    catalog::Catalog,
     id::ShardId,
     sql::{quote_identifier, select_float},
 };
@@ -52,7 +53,7 @@ pub(super) struct BodyPlan {
 
 /// Returns each statement of the body with its instruction's index. Parameters that the body never
 /// assigns are replaced by their values.
-pub(super) fn statements(frame: &Frame) -> Option<Vec<(usize, Vec<u8>)>> {
+pub(super) fn statements(frame: &Frame, catalog: &Catalog) -> Option<Vec<(usize, Vec<u8>)>> {
     let Outline { statements, assigned } = frame.procedure.outline()?;
     let sets_user_variable = assigned.iter().any(|it| matches!(it, procedure::Target::User(_)));
     if sets_user_variable || statements.len() > STATEMENTS_MAX {
@@ -69,7 +70,7 @@ pub(super) fn statements(frame: &Frame) -> Option<Vec<(usize, Vec<u8>)>> {
                 *part = Part::Sql(UNKNOWN.to_vec());
             }
         }
-        (at, [prefix.as_bytes(), &frame.written(&template)].concat())
+        (at, [prefix.as_bytes(), &frame.written(&template, catalog)].concat())
     };
     let sql =
         statements.into_iter().filter(|it| it.template.simple.is_none() || it.prefix.is_empty());

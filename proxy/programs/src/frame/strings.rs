@@ -1,0 +1,139 @@
+//! Writes the string variables of a statement so that they compare and convert as on a server. A
+//! literal is kept wherever it means the same, because only that can select a shard.
+
+use super::Frame;
+use crate::value::{Collation, Storage, TypedValue, Value};
+use shardline_model::catalog::Catalog;
+use shardline_router::procedure::{Charset, Part, SqlTemplate, ValueForm, VariableType};
+
+/// What the strings of a running program depend on.
+#[derive(Clone, Debug, Default)]
+pub struct StringSettings {
+    /// The program's database.
+    pub database: Option<String>,
+    /// The default collation of that database when the program was created.
+    pub database_collation: String,
+    /// `collation_connection`.
+    pub connection_collation: String,
+    /// Whether the shards run MariaDB.
+    pub is_mariadb: bool,
+}
+
+/// The string variables of one statement.
+pub(super) struct Strings<'a> {
+    frame: &'a Frame,
+    text: &'a SqlTemplate,
+    catalog: &'a Catalog,
+    /// Whether a literal could mean something else than one of them.
+    need_collations: bool,
+    /// Whether a `COLLATE` clause on each would meet only literals and its own collation.
+    may_be_explicit: bool,
+}
+
+impl Frame {
+    /// Returns the value of a variable, with the collation that it may have from its database.
+    pub fn value(&self, variable: usize) -> TypedValue {
+        let value = self.values[variable].clone();
+        match self.collation_of(variable).as_ref().and_then(Collation::name) {
+            Some(name) if name != "binary" => value.collated(Some(name)),
+            _ => value,
+        }
+    }
+
+    /// `None` unless the variable holds a string.
+    fn collation_of(&self, variable: usize) -> Option<Collation> {
+        let value = self.values.get(variable).filter(|it| it.string().is_some())?;
+        match &self.procedure.variables[variable].kind {
+            VariableType::Any => value.collation().map(Collation::named),
+            kind => Collation::of_variable(kind, &self.strings.database_collation),
+        }
+    }
+}
+
+/// Returns a string without an introducer, which has the connection's collation, if it can be written so.
+fn quoted(value: &TypedValue) -> Option<String> {
+    let is_filled = |it: &&Value| matches!(it, Value::Text(text) if !text.is_empty());
+    value.string().filter(is_filled).map(Value::sql).filter(|it| it.starts_with('\''))
+}
+
+impl<'a> Strings<'a> {
+    pub(super) fn of(frame: &'a Frame, text: &'a SqlTemplate, catalog: &'a Catalog) -> Self {
+        let variables = text.parts.iter().filter_map(|part| match part {
+            Part::Value(variable, _) => Some((*variable, frame.collation_of(*variable)?)),
+            Part::Sql(_) => None,
+        });
+        let variables = Vec::from_iter(variables);
+        let differs = |(variable, collation): &(usize, Collation)| {
+            let is_usual = collation.name() == Some(&frame.strings.connection_collation)
+                && quoted(&frame.values[*variable]).is_some();
+            !is_usual && !collation.is_binary()
+        };
+        let need_collations = variables.iter().any(differs);
+        let may_be_explicit =
+            !text.has_other_collations && variables.iter().all(|it| it.1 == variables[0].1);
+        Self { frame, text, catalog, need_collations, may_be_explicit }
+    }
+
+    /// Returns the SQL for a variable; `None` if it is no string, or its collation does not matter.
+    pub(super) fn sql(
+        &self,
+        variable: usize,
+        form: ValueForm,
+        destination: Option<Storage>,
+    ) -> Option<String> {
+        let collation = self.frame.collation_of(variable)?;
+        let plain = || self.frame.values[variable].clone().collated(None);
+        let sql = match (form, destination) {
+            (ValueForm::Number | ValueForm::UnixTime | ValueForm::Json | ValueForm::Shown, _) => {
+                return None;
+            }
+            (_, Some(Storage::Binary | Storage::Varbinary)) if !collation.has_literal_bytes() => {
+                self.frame.value(variable).typed()
+            }
+            (_, Some(storage)) => plain().assigned(storage),
+            (ValueForm::Bare, None) => match self.prevails(variable, &collation) {
+                Some(false) => plain().bare(),
+                Some(true) => self.collated(variable, &collation, true),
+                None if self.need_collations => self.collated(variable, &collation, false),
+                None => plain().bare(),
+            },
+            _ if self.need_collations => self.collated(variable, &collation, self.may_be_explicit),
+            _ => quoted(&self.frame.values[variable]).unwrap_or_else(|| plain().bare()),
+        };
+        Some(if form == ValueForm::Sorted { format!("(SELECT {sql})") } else { sql })
+    }
+
+    /// Whether the variable's collation prevails over those of the columns that it is compared with.
+    /// `None` if they differ in that, or one is unknown.
+    fn prevails(&self, variable: usize, collation: &Collation) -> Option<bool> {
+        let mut outcomes = Vec::new();
+        for (_, column) in self.text.compared.iter().filter(|it| it.0 == variable) {
+            let known = outcomes.len();
+            let candidates =
+                column.candidates(self.catalog, self.frame.strings.database.as_deref());
+            outcomes.extend(candidates.map(|it| collation.prevails_over(it)));
+            (outcomes.len() > known).then_some(())?;
+        }
+        outcomes.first().copied().filter(|first| outcomes.iter().all(|it| it == first))
+    }
+
+    /// MySQL has no expression for some collations. A `COLLATE` clause then stands in if it
+    /// `may_be_explicit`, or if the variable was declared with one.
+    fn collated(&self, variable: usize, collation: &Collation, may_be_explicit: bool) -> String {
+        let (settings, value) = (&self.frame.strings, &self.frame.values[variable]);
+        let implicit = value.string().and_then(|it| {
+            collation.implicit(it, settings.is_mariadb, &settings.connection_collation)
+        });
+        let is_declared = matches!(
+            self.frame.procedure.variables[variable].kind,
+            VariableType::Declared { charset: Charset::Written { .. }, .. }
+        );
+        implicit.unwrap_or_else(|| {
+            if may_be_explicit || is_declared {
+                self.frame.value(variable).bare()
+            } else {
+                value.bare()
+            }
+        })
+    }
+}

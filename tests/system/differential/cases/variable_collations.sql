@@ -1,0 +1,47 @@
+-- The string variables of programs that the proxy runs have the collation of their declaration or
+-- database, and the coercibility of a column.
+#! loosely
+#! origins
+SET NAMES utf8mb4 COLLATE utf8mb4_general_ci;
+
+CREATE DATABASE variables_bin COLLATE utf8mb4_bin;
+USE variables_bin;
+CREATE TABLE variables_bin.word (ci VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci NOT NULL, id INT NOT NULL, bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, old VARCHAR(9) CHARACTER SET latin1, raw VARBINARY(9), PRIMARY KEY (ci, id)) /*!999999 SHARD BY HASH (ci) */;
+INSERT INTO variables_bin.word VALUES ('a', 1, 'a', 'a', x'e9'), ('A', 2, 'A', 'å', x'c3a9'), ('b', 3, 'b', 'b', x'c3a9'), ('ä', 4, 'ä', 'ä', NULL);
+CREATE TABLE variables_bin.seen (id INT PRIMARY KEY, v VARBINARY(40)) /*!999999 SHARD BY HASH (id) */;
+CREATE PROCEDURE variables_bin.p(p VARCHAR(9), OUT o VARCHAR(9)) BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; DECLARE l VARCHAR(9) CHARACTER SET latin1 DEFAULT 'ü'; DECLARE c VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci DEFAULT 'A'; DECLARE b VARBINARY(9) DEFAULT 'A'; DECLARE n INT; DELETE FROM seen; IF x = 'A' THEN INSERT INTO seen VALUES (1, 'equal'); END IF; CASE x WHEN 'A' THEN SET n = 1; ELSE SET n = 2; END CASE; CASE CONCAT(x, 'b') WHEN 'AB' THEN SET n = n + 10; ELSE SET n = n + 20; END CASE; INSERT INTO seen VALUES (2, n), (3, p), (4, LENGTH(p)), (5, MD5(p)), (6, LOCATE('A', x)), (7, COLLATION(x)), (8, x IN ('A', 'B')), (9, x LIKE 'A'), (10, x = b), (11, l = 'y'), (12, c = 'a'), (13, x = 'A' COLLATE utf8mb4_general_ci), (14, l), (15, CONCAT(p, l)); INSERT INTO seen SELECT 20, COUNT(*) FROM word WHERE ci = x; INSERT INTO seen SELECT 21, COUNT(*) FROM word w WHERE w.bin = c; INSERT INTO seen SELECT 22, COUNT(*) FROM word WHERE ci IN (b, 'z'); INSERT INTO seen SELECT 23, COUNT(*) FROM word WHERE raw = p; INSERT INTO seen SELECT 24, COUNT(*) FROM word WHERE ci LIKE CONCAT(x, '%'); INSERT INTO seen SELECT 25, MAX(HEX(CONCAT(ci, p))) FROM word; INSERT INTO seen SELECT 26, COUNT(*) FROM (SELECT ci AS other FROM word) AS d WHERE other = x; SELECT COUNT(*) INTO n FROM word WHERE old = c; INSERT INTO seen VALUES (27, n); SET @kept = x; SET o = x; END;
+CALL variables_bin.p('é', @out);
+SELECT id, HEX(v) FROM variables_bin.seen ORDER BY id;
+SELECT COLLATION(@kept), COLLATION(@out);
+CREATE TRIGGER variables_bin.counting BEFORE INSERT ON variables_bin.word FOR EACH ROW BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; INSERT INTO seen SELECT 30, COUNT(*) FROM seen WHERE v = NEW.old; INSERT INTO seen VALUES (31, x = 'A'), (32, NEW.ci = NEW.bin), (33, CONCAT(NEW.old, NEW.ci)), (34, NEW.old); END;
+INSERT INTO variables_bin.word VALUES ('q', 5, 'Q', 'é', NULL);
+SELECT id, HEX(v) FROM variables_bin.seen WHERE id >= 30 ORDER BY id;
+
+CREATE DATABASE variables_latin1 CHARACTER SET latin1;
+USE variables_latin1;
+CREATE TABLE variables_latin1.word (ci VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci NOT NULL, id INT NOT NULL, bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, old VARCHAR(9) CHARACTER SET latin1, raw VARBINARY(9), PRIMARY KEY (ci, id)) /*!999999 SHARD BY HASH (ci) */;
+INSERT INTO variables_latin1.word VALUES ('a', 1, 'a', 'a', x'e9'), ('A', 2, 'A', 'å', x'c3a9'), ('b', 3, 'b', 'b', x'c3a9'), ('ä', 4, 'ä', 'ä', NULL);
+CREATE TABLE variables_latin1.seen (id INT PRIMARY KEY, v VARBINARY(40)) /*!999999 SHARD BY HASH (id) */;
+CREATE PROCEDURE variables_latin1.p(p VARCHAR(9), OUT o VARCHAR(9)) BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; DECLARE l VARCHAR(9) CHARACTER SET latin1 DEFAULT 'ü'; DECLARE c VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci DEFAULT 'A'; DECLARE b VARBINARY(9) DEFAULT 'A'; DECLARE n INT; DELETE FROM seen; IF x = 'A' THEN INSERT INTO seen VALUES (1, 'equal'); END IF; CASE x WHEN 'A' THEN SET n = 1; ELSE SET n = 2; END CASE; CASE CONCAT(x, 'b') WHEN 'AB' THEN SET n = n + 10; ELSE SET n = n + 20; END CASE; INSERT INTO seen VALUES (2, n), (3, p), (4, LENGTH(p)), (5, MD5(p)), (6, LOCATE('A', x)), (7, COLLATION(x)), (8, x IN ('A', 'B')), (9, x LIKE 'A'), (10, x = b), (11, l = 'y'), (12, c = 'a'), (13, x = 'A' COLLATE utf8mb4_general_ci), (14, l), (15, CONCAT(p, l)); INSERT INTO seen SELECT 20, COUNT(*) FROM word WHERE ci = x; INSERT INTO seen SELECT 21, COUNT(*) FROM word w WHERE w.bin = c; INSERT INTO seen SELECT 22, COUNT(*) FROM word WHERE ci IN (b, 'z'); INSERT INTO seen SELECT 23, COUNT(*) FROM word WHERE raw = p; INSERT INTO seen SELECT 24, COUNT(*) FROM word WHERE ci LIKE CONCAT(x, '%'); INSERT INTO seen SELECT 25, MAX(HEX(CONCAT(ci, p))) FROM word; INSERT INTO seen SELECT 26, COUNT(*) FROM (SELECT ci AS other FROM word) AS d WHERE other = x; SELECT COUNT(*) INTO n FROM word WHERE old = c; INSERT INTO seen VALUES (27, n); SET @kept = x; SET o = x; END;
+CALL variables_latin1.p('é', @out);
+SELECT id, HEX(v) FROM variables_latin1.seen ORDER BY id;
+SELECT COLLATION(@kept), COLLATION(@out);
+CREATE TRIGGER variables_latin1.counting BEFORE INSERT ON variables_latin1.word FOR EACH ROW BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; INSERT INTO seen SELECT 30, COUNT(*) FROM seen WHERE v = NEW.old; INSERT INTO seen VALUES (31, x = 'A'), (32, NEW.ci = NEW.bin), (33, CONCAT(NEW.old, NEW.ci)), (34, NEW.old); END;
+INSERT INTO variables_latin1.word VALUES ('q', 5, 'Q', 'é', NULL);
+SELECT id, HEX(v) FROM variables_latin1.seen WHERE id >= 30 ORDER BY id;
+
+CREATE DATABASE variables_ci COLLATE utf8mb4_general_ci;
+USE variables_ci;
+CREATE TABLE variables_ci.word (ci VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci NOT NULL, id INT NOT NULL, bin VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin, old VARCHAR(9) CHARACTER SET latin1, raw VARBINARY(9), PRIMARY KEY (ci, id)) /*!999999 SHARD BY HASH (ci) */;
+INSERT INTO variables_ci.word VALUES ('a', 1, 'a', 'a', x'e9'), ('A', 2, 'A', 'å', x'c3a9'), ('b', 3, 'b', 'b', x'c3a9'), ('ä', 4, 'ä', 'ä', NULL);
+CREATE TABLE variables_ci.seen (id INT PRIMARY KEY, v VARBINARY(40)) /*!999999 SHARD BY HASH (id) */;
+CREATE PROCEDURE variables_ci.p(p VARCHAR(9), OUT o VARCHAR(9)) BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; DECLARE l VARCHAR(9) CHARACTER SET latin1 DEFAULT 'ü'; DECLARE c VARCHAR(9) CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci DEFAULT 'A'; DECLARE b VARBINARY(9) DEFAULT 'A'; DECLARE n INT; DELETE FROM seen; IF x = 'A' THEN INSERT INTO seen VALUES (1, 'equal'); END IF; CASE x WHEN 'A' THEN SET n = 1; ELSE SET n = 2; END CASE; CASE CONCAT(x, 'b') WHEN 'AB' THEN SET n = n + 10; ELSE SET n = n + 20; END CASE; INSERT INTO seen VALUES (2, n), (3, p), (4, LENGTH(p)), (5, MD5(p)), (6, LOCATE('A', x)), (7, COLLATION(x)), (8, x IN ('A', 'B')), (9, x LIKE 'A'), (10, x = b), (11, l = 'y'), (12, c = 'a'), (13, x = 'A' COLLATE utf8mb4_general_ci), (14, l), (15, CONCAT(p, l)); INSERT INTO seen SELECT 20, COUNT(*) FROM word WHERE ci = x; INSERT INTO seen SELECT 21, COUNT(*) FROM word w WHERE w.bin = c; INSERT INTO seen SELECT 22, COUNT(*) FROM word WHERE ci IN (b, 'z'); INSERT INTO seen SELECT 23, COUNT(*) FROM word WHERE raw = p; INSERT INTO seen SELECT 24, COUNT(*) FROM word WHERE ci LIKE CONCAT(x, '%'); INSERT INTO seen SELECT 25, MAX(HEX(CONCAT(ci, p))) FROM word; INSERT INTO seen SELECT 26, COUNT(*) FROM (SELECT ci AS other FROM word) AS d WHERE other = x; SELECT COUNT(*) INTO n FROM word WHERE old = c; INSERT INTO seen VALUES (27, n); SET @kept = x; SET o = x; END;
+CALL variables_ci.p('é', @out);
+SELECT id, HEX(v) FROM variables_ci.seen ORDER BY id;
+SELECT COLLATION(@kept), COLLATION(@out);
+CREATE TRIGGER variables_ci.counting BEFORE INSERT ON variables_ci.word FOR EACH ROW BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; INSERT INTO seen SELECT 30, COUNT(*) FROM seen WHERE v = NEW.old; INSERT INTO seen VALUES (31, x = 'A'), (32, NEW.ci = NEW.bin), (33, CONCAT(NEW.old, NEW.ci)), (34, NEW.old); END;
+INSERT INTO variables_ci.word VALUES ('q', 5, 'Q', 'é', NULL);
+SELECT id, HEX(v) FROM variables_ci.seen WHERE id >= 30 ORDER BY id;
+DROP DATABASE variables_bin;
+DROP DATABASE variables_latin1;
+DROP DATABASE variables_ci;
