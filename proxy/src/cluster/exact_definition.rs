@@ -19,7 +19,9 @@ use std::{ops::Range, sync::Arc};
 
 /// Whether the server may have replaced or rounded something in this element.
 fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
-    let Some(column) = element.column() else { return table.line(element).contains('?') };
+    let Some(column) = element.column() else {
+        return element.is_check() && table.line(element).contains('?');
+    };
     let has_default = column.default_literal().is_some() || column.has_default_expression();
     let has_text = !column.members().is_empty() || (has_default && column.type_name != "timestamp");
     let text = &table.text[column.name_end..element.span.end];
@@ -53,15 +55,10 @@ pub(crate) async fn correct(
         Err(ReadError::Inexact { reason, .. }) => return Err(inexact(table, &reason).into()),
     };
     let exact = ShownTable::parse(&exact);
-    let line = |(at, it): (usize, &Element)| match it.column() {
-        _ if !is_suspect(&parsed, it) => Some(parsed.line(it)),
-        Some(column) => exact.column_line(&column.name),
-        None => {
-            let is_same_shape = exact.elements.len() == parsed.elements.len();
-            is_same_shape.then(|| exact.line(&exact.elements[at]))
-        }
+    let line = |it: &Element| {
+        if is_suspect(&parsed, it) { exact.line_of(it) } else { Some(parsed.line(it)) }
     };
-    let lines: Option<Vec<_>> = parsed.elements.iter().enumerate().map(line).collect();
+    let lines: Option<Vec<_>> = parsed.elements.iter().map(line).collect();
     Ok(parsed.with_lines(&lines.ok_or_else(|| inexact(table, "it changed meanwhile"))?))
 }
 

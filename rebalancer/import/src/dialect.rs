@@ -48,6 +48,14 @@ impl Dialect {
         [name].into_iter().chain(others).find(|name| self.collations.contains(*name))
     }
 
+    /// Whether a copy may have one of these collations for the other, in either direction.
+    pub(crate) fn are_alike(&self, one: &str, other: &str) -> bool {
+        let has_both =
+            |line: &&str| [one, other].iter().all(|name| line.split(' ').any(|it| it == *name));
+        // The families give a character set that is named alone different collations.
+        one == other || !self.keeps_collations || COLLATIONS.iter().any(has_both)
+    }
+
     /// Replaces the collations that the server lacks.
     pub(crate) fn adapt(&self, sql: &str, sql_mode: &str) -> String {
         let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return sql.to_owned() };

@@ -265,11 +265,15 @@ impl Link {
             self.follower.writers = None;
             let tables = Vec::from_iter(batch.tables.clone());
             self.protect_direct_writes(&tables, tracker).await?;
+            let steps = batch.phases(|_| Destination::Unknown).into_iter().flatten().flatten();
+            let (autocommitted, atomic): (Vec<_>, Vec<_>) =
+                steps.partition(writer::Step::autocommits);
+            for step in autocommitted {
+                self.target.run_step(step).await?;
+            }
             self.target.run("BEGIN").await?;
-            for sequences in batch.phases(|_| Destination::Unknown) {
-                for step in sequences.into_iter().flatten() {
-                    self.target.run_step(step).await?;
-                }
+            for step in atomic {
+                self.target.run_step(step).await?;
             }
             // The batch may have waited for a client's locks. Now it holds them itself.
             if let Err(error) = self.protect_direct_writes(&tables, tracker).await {

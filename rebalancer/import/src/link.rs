@@ -64,7 +64,7 @@ impl Link {
         let job = &tracker.job;
         let mut target = sides.writer(other(job.origin)).open().await?;
         if target.side == Side::Source {
-            take_over(&mut target, job.id).await?;
+            take_over(&mut target, job.id, &job.settings.databases).await?;
         }
         let dialect = target.dialect(&mut origin).await?;
         let folds_names = origin.value("SELECT @@lower_case_table_names").await? == "1";
@@ -292,8 +292,11 @@ impl Link {
 }
 
 /// Ends the session with which a previous owner of the import may still write to the old server.
-async fn take_over(source: &mut Server, id: u32) -> Result<()> {
-    let lock = format!("CONCAT('shardline import {id} ', MD5(CURRENT_USER()))");
+async fn take_over(source: &mut Server, id: u32, databases: &[String]) -> Result<()> {
+    // Another cluster may import other databases under the same id and account.
+    let databases = shardline_router::utf8_literal(databases.join("/"));
+    let lock =
+        format!("CONCAT('shardline import {id} ', MD5(CONCAT(CURRENT_USER(), {databases})))");
     let holder = source.value(&format!("SELECT IS_USED_LOCK({lock})")).await?;
     if let Ok(holder) = holder.parse::<u64>() {
         // ER_NO_SUCH_THREAD: it has just ended.

@@ -17,6 +17,7 @@ use shardline_ddl::information_schema::collation_sql;
 use shardline_meta_client::MetaClient;
 use shardline_model::import::Side;
 use shardline_router::{definer::Clauses, lexer::SqlMode};
+use shardline_syntax::trigger::with_variable_collation;
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -130,10 +131,21 @@ impl Server {
         Ok(self.run_as_definer(object.definition).await? && has_definer)
     }
 
-    /// Enables or disables an event. It keeps its settings, and its definer if the account may.
+    /// Enables or disables an event. It keeps its definer if the account may, and its settings but for
+    /// the collation of its database, which clients are using.
     pub(crate) async fn set_event(&mut self, name: &Name, status: &str) -> Result<()> {
+        let mut event = self.object(ObjectKind::Event, name).await?.definition.with_status(status);
+        event.settings.iter_mut().for_each(|it| it.database_collation.clear());
+        self.run_as_definer(event).await.map(drop)
+    }
+
+    /// Whether [`Self::set_event`] would give the variables of an event another collation.
+    pub(crate) async fn would_change_variables(&mut self, name: &Name) -> Result<bool> {
         let event = self.object(ObjectKind::Event, name).await?;
-        self.run_as_definer(event.definition.with_status(status)).await.map(drop)
+        let now = self.value(&collation_sql(&name.0)).await?;
+        let create = &event.definition.create;
+        let is_older = event.definition.settings.iter().any(|it| it.database_collation != now);
+        Ok(is_older && with_variable_collation(create, event.sql_mode(), &now) != *create)
     }
 
     /// Returns false if the session's account had to replace the definer.

@@ -48,6 +48,9 @@ pub(crate) struct Shape {
     pub(crate) leaf_cascades: Option<Vec<LeafCascade>>,
     /// The columns whose changes do.
     pub(crate) cascading: Vec<usize>,
+    /// Whether it is written outside of transactions. After a write of an Aria table, a shard rejects the
+    /// savepoint that a cross-shard statement needs.
+    pub(crate) autocommits: bool,
 }
 
 /// A foreign key with ON DELETE CASCADE.
@@ -155,6 +158,7 @@ impl Shape {
             deletes_cascade,
             leaf_cascades: leaves,
             cascading,
+            autocommits: false,
         })
     }
 

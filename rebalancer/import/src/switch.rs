@@ -147,7 +147,7 @@ impl Link {
         } else if !force {
             self.refuse_starting_events(&tracker.job.settings.databases).await?;
         }
-        pause_events(&mut primary, tracker).await?;
+        pause_events(&mut primary, force, tracker).await?;
         let mut next_log = self.sides.log(self.target.side).await?;
         let mut counters = counters::Counters::default();
         counters.carry(&mut self, None, tracker).await?;
@@ -382,12 +382,21 @@ async fn runs_events(server: &mut Server) -> Result<bool> {
 }
 
 /// Disables the origin's events, which no hold can stop.
-async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> {
-    for database in tracker.job.settings.databases.clone() {
-        let events = origin.objects(&database, ObjectKind::Event).await?;
-        let enabled = events.into_iter().filter(|(_, status)| status == "ENABLED");
-        tracker.job.switch.paused_events.extend(enabled.map(|(name, _)| name));
+async fn pause_events(origin: &mut Server, force: bool, tracker: &mut Tracker) -> Result<()> {
+    let mut enabled = Vec::new();
+    for database in &tracker.job.settings.databases {
+        let events = origin.objects(database, ObjectKind::Event).await?.into_iter();
+        enabled.extend(events.filter(|(_, status)| status == "ENABLED").map(|(name, _)| name));
     }
+    for name in enabled.iter().filter(|_| !force) {
+        if origin.would_change_variables(name).await? {
+            return Err(ImportError::Blocked(format!(
+                "event {name} is older than the default collation of its database, which its \
+                 variables would get when it is disabled; declare their collation, or pass --force"
+            )));
+        }
+    }
+    tracker.job.switch.paused_events.extend(enabled);
     if origin.side == Side::Source
         && !tracker.job.switch.paused_events.is_empty()
         && !runs_events(origin).await?
@@ -399,7 +408,8 @@ async fn pause_events(origin: &mut Server, tracker: &mut Tracker) -> Result<()> 
     }
     tracker.save().await?;
     for event in &tracker.job.switch.paused_events {
-        origin.set_event(event, "DISABLE").await?;
+        let disabled = origin.set_event(event, "DISABLE").await;
+        disabled.map_err(|error| error.during(format!("disable event {event}")))?;
     }
     Ok(())
 }

@@ -114,14 +114,13 @@ impl Server {
     }
 
     /// Combines the statements of [`Self::schema`] and [`Self::create_table`]. A shard's keys differ
-    /// from the cluster's, so only its columns are taken.
+    /// from the cluster's, so only its columns and CHECK constraints are taken.
     pub(crate) fn with_own_keys(&self, exact: &str, shown: &str) -> String {
         if self.side == Side::Source {
             return exact.to_owned();
         }
         let exact = ShownTable::parse(exact);
-        ShownTable::parse(shown)
-            .with_replaced(|it| exact.column_line(&it.column()?.name).map(str::to_owned))
+        ShownTable::parse(shown).with_replaced(|it| exact.line_of(it).map(str::to_owned))
     }
 
     pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {
@@ -142,7 +141,13 @@ impl Server {
                 shape = shape.and_then(|shape| shape.zoned(&definition, schema));
             }
         }
-        shape.map_err(|why| blocked(why.to_string()))
+        let mut shape = shape.map_err(|why| blocked(why.to_string()))?;
+        if self.side == Side::Cluster {
+            let create = self.create_table(name).await?;
+            shape.autocommits =
+                create.is_some_and(|it| !ShownTable::parse(&it).has_engine("InnoDB"));
+        }
+        Ok(shape)
     }
 
     /// Returns what this server accepts of the definitions of `origin`.

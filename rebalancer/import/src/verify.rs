@@ -20,7 +20,8 @@ use shardline_codec::definition::TableSchema;
 use shardline_replicate::{
     key::{Key, readable},
     verify::{
-        DifferenceKind, Replication, Verifier, differing_column, has_same_foreign_keys,
+        DifferenceKind, Replication, Verifier, differing_collation, differing_column,
+        differing_expression, has_same_default_collation, has_same_foreign_keys,
         missing_constraint,
         programs::{self, Programs},
         virtual_index::{REMEDY, find_local_index},
@@ -226,14 +227,21 @@ impl Link {
         }
         // The families differ in which checks they add and enforce.
         let has_same_family = self.origin.family() == self.target.family();
+        let are_alike = |one: &str, other: &str| self.dialect.are_alike(one, other);
+        let has_same_version = !self.has_other_version();
+        let differs_in_family = |wanted: &str, found: &str| {
+            differing_expression(wanted, found, has_same_version).is_some()
+                || (has_same_version && !has_same_default_collation(wanted, found))
+        };
         Ok(match (wanted, self.target.visible_schema(name).await?) {
             (Some(_), None) => Err(DifferenceKind::Missing),
             (None, Some(_)) => Err(DifferenceKind::Extra),
             (Some(wanted), Some(found))
                 if differing_column(&wanted, &found).is_some()
+                    || differing_collation(&wanted, &found, are_alike).is_some()
                     || !has_same_foreign_keys(&wanted.create, &found.create)
                     || missing_constraint(&wanted.create, &found.create).is_some()
-                    || (has_same_family && count_checks(&wanted) != count_checks(&found)) =>
+                    || (has_same_family && differs_in_family(&wanted.create, &found.create)) =>
             {
                 Err(DifferenceKind::Changed)
             }
@@ -360,7 +368,9 @@ impl Link {
             let [wanted, found] = [wanted, found].map(|it| Some(it).filter(|it| !it.is_empty()));
             let Some(kind) = DifferenceKind::of(wanted, found) else { continue };
             if repairs {
-                self.target.run("BEGIN").await?;
+                if !shape.autocommits {
+                    self.target.run("BEGIN").await?;
+                }
                 self.target.run(shape.delete(&shape.key, key)).await?;
                 for row in &rows {
                     self.target.replace(shape, row.text()).await?;
@@ -371,12 +381,6 @@ impl Link {
         }
         Ok(differences)
     }
-}
-
-/// Counts the `CHECK` constraints. Versions print their names and expressions differently.
-fn count_checks(table: &TableSchema) -> Option<usize> {
-    let tokens = crate::dialect::tokens(table.create.as_bytes(), "")?;
-    Some((0..tokens.len()).filter(|at| tokens.is_keyword(*at, "CHECK")).count())
 }
 
 fn condition(shape: &Shape, key: &Key) -> String {

@@ -45,6 +45,18 @@ pub(crate) enum Step {
     CascadingUpdate(Vec<u8>),
 }
 
+impl Step {
+    /// See [`Shape::autocommits`]. Such a table has no foreign keys.
+    pub(crate) fn autocommits(&self) -> bool {
+        match self {
+            Self::Delete(shape, _) | Self::Replace(shape, _) | Self::Insert(shape, _) => {
+                shape.autocommits
+            }
+            Self::DeleteOrphans(_) | Self::CascadingDelete(..) | Self::CascadingUpdate(_) => false,
+        }
+    }
+}
+
 /// Tells to which single server a write of a row goes.
 pub(crate) enum Destination {
     /// None, or not known: the write may be a distributed transaction, and those would conflict.

@@ -14,6 +14,15 @@ const MODES: [(u32, &str); 6] = [
     (29, "HIGH_NOT_PRECEDENCE"),
 ];
 
+/// The bits of NO_UNSIGNED_SUBTRACTION, ORACLE and MAXDB, and all from PAD_CHAR_TO_FULL_LENGTH on, which
+/// differ between the families.
+const UNREPEATED_MODES: u64 = 1 << 6 | 1 << 9 | 1 << 12 | u64::MAX << 31;
+
+/// Whether the statement ran in a mode that may change types or values, and that [`sql_mode`] omits.
+pub fn has_unrepeated_mode(query: &Query) -> bool {
+    query.status.sql_mode & UNREPEATED_MODES != 0
+}
+
 /// The `sql_mode` in which to repeat a statement.
 pub fn sql_mode(query: &Query) -> String {
     let set = MODES.into_iter().filter(|(bit, _)| query.status.sql_mode >> bit & 1 == 1);

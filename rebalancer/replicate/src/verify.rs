@@ -3,14 +3,16 @@
 //! has applied everything that was committed when it was read.
 
 mod definition;
+mod expression;
 pub mod programs;
 mod row_hash;
 pub mod virtual_index;
 
 pub use definition::{
-    differing_column, differing_element, differing_members, has_same_foreign_keys,
-    missing_constraint,
+    differing_collation, differing_column, differing_element, differing_members,
+    has_same_default_collation, has_same_foreign_keys, missing_constraint,
 };
+pub use expression::differing_expression;
 pub use row_hash::row_hash;
 
 use crate::{

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod last_copy;
+mod legacy_objects;
 mod life;
 mod obstacles;
 mod pass_through;

@@ -229,6 +229,11 @@ impl Sequencer {
                 self.collector.abandon();
                 self.emit(Some(None), Some(end));
             }
+            DecodeError::Unsupported { .. } => {
+                return Err(Error::Binlog(format!(
+                    "{error}, then cancel the import and start it again"
+                )));
+            }
             error => return Err(self.failed(&error)),
         }
         Ok(())

@@ -134,7 +134,9 @@ pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> 
         // The origin's definition has its defaults, such as the collation, spelled out.
         Subject::Tables(_) => false,
         Subject::Rename(_) | Subject::Truncate(_) => true,
-        Subject::Alter { alter, .. } => !is_nondeterministic(alter),
+        Subject::Alter { alter, .. } => {
+            !is_nondeterministic(alter) && !shardline_replicate::logged::has_unrepeated_mode(query)
+        }
     };
 
     let names = Vec::from_iter(subject.tables().into_iter().map(written));

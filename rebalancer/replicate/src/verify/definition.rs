@@ -1,6 +1,7 @@
 //! Compares the definition of a table on two servers, which may be of different versions or
 //! families, and then print expressions and the names of constraints differently. No I/O.
 
+use super::expression::differing_expression;
 use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
 use std::ops::Range;
@@ -8,11 +9,41 @@ use std::ops::Range;
 /// Describes the first column or constraint in which two servers' tables differ.
 pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<String> {
     differing_column(source, target)
+        .or_else(|| differing_collation(source, target, |one, other| one == other))
         .or_else(|| differing_members(source, target))
         .or_else(|| differing_literals(source, target, inexactly_printed_default))
         .map(|name| format!("column '{name}'"))
+        .or_else(|| differing_expression(&source.create, &target.create, false))
         .or_else(|| missing_constraint(&source.create, &target.create))
         .or_else(|| missing_constraint(&target.create, &source.create))
+}
+
+/// Returns the first column whose collations `are_alike` does not accept.
+pub fn differing_collation(
+    source: &TableSchema,
+    target: &TableSchema,
+    are_alike: impl Fn(&str, &str) -> bool,
+) -> Option<String> {
+    let collation = |column: &ColumnSchema| {
+        let name = column.declared_type.strip_suffix('`')?.rsplit_once(" COLLATE `")?.1;
+        Some(name.replace("utf8_", "utf8mb3_"))
+    };
+    let differ = |(one, other): &(&ColumnSchema, &ColumnSchema)| {
+        collation(one).zip(collation(other)).is_some_and(|(one, other)| !are_alike(&one, &other))
+    };
+    source.columns.iter().zip(&target.columns).find(differ).map(|(one, _)| one.name.clone())
+}
+
+/// Whether two `CREATE TABLE` statements give new columns the same character set and collation. Some
+/// servers omit the default collation of a character set.
+pub fn has_same_default_collation(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(ShownTable::parse);
+    let value = |table: &ShownTable<'_>, name: &str| {
+        table.option(name).map(|it| it.value.replace("utf8mb3", "utf8"))
+    };
+    ["CHARSET", "COLLATE"].iter().all(|name| {
+        value(&one, name).zip(value(&other, name)).is_none_or(|(one, other)| one == other)
+    })
 }
 
 /// Returns the first `ENUM` or `SET` column in which a number denotes different members.
@@ -72,7 +103,7 @@ fn constraints(table: &ShownTable<'_>) -> Vec<(String, String)> {
     unique.chain(foreign).map(|(name, rule)| (name, rule.to_lowercase())).collect()
 }
 
-/// Returns the first column whose name, type, character set, nullability or default differs.
+/// Returns the first column whose name, type, character set, nullability, default or attributes differ.
 pub fn differing_column(source: &TableSchema, target: &TableSchema) -> Option<String> {
     differing_type(source, target).or_else(|| {
         let (wanted, found) =
@@ -82,17 +113,24 @@ pub fn differing_column(source: &TableSchema, target: &TableSchema) -> Option<St
                 let defaults = default(&wanted, one).zip(default(&found, other));
                 defaults.is_some_and(|(one, other)| one != other)
                     || one.members().len() != other.members().len()
-                    || one.has(&AttributeKind::OnUpdate) != other.has(&AttributeKind::OnUpdate)
+                    || [AttributeKind::OnUpdate, AttributeKind::AutoIncrement]
+                        .iter()
+                        .any(|it| one.has(it) != other.has(it))
+                    || is_invisible(&wanted, one) != is_invisible(&found, other)
             })
         };
         wanted.columns().find(differs).map(|column| column.name.clone())
     })
 }
 
+fn is_invisible(table: &ShownTable<'_>, column: &Column) -> bool {
+    table.column_line(&column.name).is_some_and(|it| it.contains(" INVISIBLE"))
+}
+
 /// A column's default without its quoting; `None` unless all servers print it alike.
 fn default(table: &ShownTable<'_>, column: &Column) -> Option<String> {
-    let is_plain =
-        ["int", "char", "decimal", "enum"].iter().any(|it| column.type_name.ends_with(it));
+    let types = ["int", "char", "decimal", "enum", "set", "date", "time", "timestamp", "year"];
+    let is_plain = types.iter().any(|it| column.type_name.ends_with(it));
     let text = column.default_literal().map_or("NULL", |span| &table.text[span]);
     let is_hexadecimal = text.starts_with(['x', 'X']) || text.starts_with("0x");
     (is_plain && !is_hexadecimal && !column.has_default_expression())
@@ -159,6 +197,10 @@ mod tests {
             ("a set(x'f09f9880')", "a set('😀')", None),
             ("a binary(1) DEFAULT x'ff'", "a binary(1) DEFAULT x'fe'", Some("column 'a'")),
             ("a float DEFAULT 0.1234567", "a float DEFAULT 0.1234568", Some("column 'a'")),
+            ("a date DEFAULT '2020-01-01'", "a date DEFAULT '2020-01-02'", Some("column 'a'")),
+            ("a int AUTO_INCREMENT", "a int", Some("column 'a'")),
+            ("a int INVISIBLE", "a int", Some("column 'a'")),
+            ("a int INVISIBLE", "a int /*!80023 INVISIBLE */", None),
             ("a int", "a int, UNIQUE KEY u (a)", Some("key 'u'")),
             (
                 "CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a) ON DELETE CASCADE",

@@ -173,6 +173,16 @@ impl<'a> ShownTable<'a> {
         }
     }
 
+    /// The definition of the column or CHECK constraint that has the name of another table's `element`.
+    pub fn line_of(&self, element: &Element) -> Option<&'a str> {
+        let ElementKind::Check { name, .. } = &element.kind else {
+            return self.column_line(&element.column()?.name);
+        };
+        let is_same =
+            |it: &&Element| matches!(&it.kind, ElementKind::Check { name: own, .. } if own == name);
+        self.elements.iter().find(is_same).map(|it| self.line(it))
+    }
+
     /// The foreign keys and CHECK constraints, as an exchange of `table` drops and adds them.
     pub fn detachable_constraints(&self, table: &str) -> Vec<Constraint> {
         let keys = self.keys();

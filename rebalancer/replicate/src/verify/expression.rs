@@ -1,0 +1,129 @@
+//! Compares the expressions in two definitions of a table, from servers of one family. Those print
+//! parentheses, conversions and the character sets of strings differently. No I/O.
+
+use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
+use shardline_syntax::ddl::{Column, ShownTable};
+
+const OPERATORS: [&str; 11] =
+    ["AND", "OR", "XOR", "NOT", "IN", "BETWEEN", "IS", "NULL", "LIKE", "DIV", "MOD"];
+
+/// A part of an expression that every server prints.
+#[derive(Debug, PartialEq)]
+enum Term {
+    Exact(Vec<u8>),
+    /// A string; `None` if a server may print it in another notation.
+    String(Option<Vec<u8>>),
+}
+
+/// Describes the first generated column, default or CHECK constraint whose expressions differ. Versions
+/// rename functions, so those count only if both `have_same_version`.
+pub fn differing_expression(wanted: &str, found: &str, have_same_version: bool) -> Option<String> {
+    let tables = [wanted, found].map(ShownTable::parse);
+    let of_column = |table: &ShownTable<'_>, column: &Column| {
+        let default = column.default_value().filter(|_| column.has_default_expression());
+        let text = column.expression().or(default).map_or("", |span| &table.text[span]);
+        tokenize(text).map(|tokens| terms(&tokens, 0..tokens.len(), have_same_version))
+    };
+    for (one, other) in tables[0].columns().zip(tables[1].columns()) {
+        let both = of_column(&tables[0], one).zip(of_column(&tables[1], other));
+        if both.is_some_and(|(one, other)| !are_same(&one, &other)) {
+            return Some(format!("the expression of column '{}'", one.name));
+        }
+    }
+
+    let (wanted, found) = (checks(wanted, have_same_version)?, checks(found, have_same_version)?);
+    let covers = |all: &[Vec<Term>], others: &[Vec<Term>]| {
+        others.iter().all(|other| all.iter().any(|one| are_same(one, other)))
+    };
+    (!covers(&wanted, &found) || !covers(&found, &wanted)).then(|| "a CHECK constraint".to_owned())
+}
+
+fn tokenize(text: &str) -> Option<Tokens<'_>> {
+    let mode = SqlMode { utf8: true, utf8_names: true, ..SqlMode::default() };
+    Lexer::tokenize(text.as_bytes(), mode).ok()
+}
+
+/// The terms of each CHECK constraint of a table or its columns.
+fn checks(create: &str, with_functions: bool) -> Option<Vec<Vec<Term>>> {
+    let tokens = tokenize(create)?;
+    let group = |start: usize| {
+        let mut depth = 0;
+        let end = (start..tokens.len()).find(|at| {
+            depth += i32::from(tokens[*at].kind == TokenKind::LeftParen);
+            depth -= i32::from(tokens[*at].kind == TokenKind::RightParen);
+            depth == 0
+        });
+        terms(&tokens, start..end.unwrap_or(start), with_functions)
+    };
+    let starts = (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "CHECK"));
+    Some(starts.map(|at| group(at + 1)).collect())
+}
+
+fn terms(tokens: &Tokens<'_>, range: std::ops::Range<usize>, with_functions: bool) -> Vec<Term> {
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
+    let term = |at: usize| {
+        let text = tokens.text(at);
+        match tokens[at].kind {
+            TokenKind::LeftParen
+            | TokenKind::RightParen
+            | TokenKind::Dot
+            | TokenKind::Introducer => None,
+            TokenKind::Hex => Some(Term::String(None)),
+            TokenKind::String => {
+                let is_plain = |it: &u8| (b' '..=b'~').contains(it) && !b"?\\'".contains(it);
+                let value = unquote(text, tokens.mode).into_owned();
+                Some(Term::String(Some(value).filter(|it| it.iter().all(is_plain))))
+            }
+            TokenKind::Word => {
+                let is_function = with_functions
+                    && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
+                    && !is_any(at, &["CONVERT", "CAST"]);
+                (is_function || is_any(at, &OPERATORS))
+                    .then(|| Term::Exact(text.to_ascii_lowercase()))
+            }
+            _ => Some(Term::Exact(String::from_utf8_lossy(text).to_lowercase().into_bytes())),
+        }
+    };
+    range.filter_map(term).collect()
+}
+
+fn are_same(one: &[Term], other: &[Term]) -> bool {
+    let is_same = |pair: (&Term, &Term)| match pair {
+        (Term::String(one), Term::String(other)) => {
+            one.is_none() || other.is_none() || one == other
+        }
+        (one, other) => one == other,
+    };
+    one.len() == other.len() && one.iter().zip(other).all(is_same)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn expressions_differ_in_meaning_but_not_in_notation() {
+        let differs = |one: &str, other: &str, same_version: bool| {
+            let [one, other] = [one, other].map(|it| format!("CREATE TABLE t (`a` int, {it})"));
+            differing_expression(&one, &other, same_version).is_some()
+        };
+        for (one, other, expected) in [
+            ("`g` int AS (`a` * 3)", "`g` int AS (`a` * 2)", true),
+            ("`g` int AS (`a` * 3)", "`g` int AS ((`A` * 3))", false),
+            ("`g` int DEFAULT (`a` + 1)", "`g` int DEFAULT NULL", true),
+            ("`g` int CHECK (`g` > 0)", "`g` int CHECK (`g` >= 0)", true),
+            ("CHECK (`a` > 0 and `a` < 9)", "CHECK (`a` > 0 or `a` < 9)", true),
+            ("CHECK (`a` > 0), CHECK (`a` < 9)", "CHECK (`a` < 9), CHECK (`a` > 0)", false),
+            ("CHECK (`a` <> 'x')", "CHECK (`a` <> 'X')", true),
+            (
+                "CHECK (`a` <> _utf8mb4'é')",
+                "CHECK (convert(`a` using latin1) <> _latin1 x'e9')",
+                false,
+            ),
+        ] {
+            assert_eq!(differs(one, other, true), expected, "{one}, {other}");
+        }
+        let (one, other) = ("`g` int AS (floor(`a`))", "`g` int AS (ceiling(`a`))");
+        assert_eq!([true, false].map(|it| differs(one, other, it)), [true, false]);
+    }
+}

@@ -1,0 +1,95 @@
+//! Imports of what old databases have collected: tables of other engines, and events that are older
+//! than their database's collation.
+
+mod slow {
+    use crate::import::cluster;
+    use anyhow::{Context, Result, ensure};
+    use shardline_tests::{
+        import::{Source, compare},
+        sql,
+    };
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_follows_writes_to_aria_tables_and_cross_shard_writes() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.a (id INT PRIMARY KEY, v INT) ENGINE=Aria",
+            "CREATE TABLE shop.big (id INT PRIMARY KEY, email VARCHAR(9) UNIQUE)",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        for id in (0..40).step_by(2) {
+            let next = id + 1;
+            let writes = [
+                format!("INSERT INTO shop.a VALUES ({id}, 1)"),
+                format!("INSERT INTO shop.big VALUES ({id}, 'a{id}'), ({next}, 'b{id}')"),
+                format!("UPDATE shop.big SET email = 'z{id}' WHERE id = {id}"),
+            ];
+            source.run(&writes).await?;
+        }
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let (mut old, mut new) = (source.server.connect().await?, cluster.connect().await?);
+        ensure!(compare(&mut old, &mut new, "shop").await? == 60);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn another_definition_in_the_copy_stops_the_cutover() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, s VARCHAR(9), d DATE DEFAULT '2020-01-01', \
+                      fee INT AS (id * 2), CONSTRAINT c CHECK (id > 0)) COLLATE utf8mb4_general_ci";
+        source.run(&["CREATE DATABASE shop", create]).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let cutover = "cutover 1 --old-server unchanged --yes";
+        for change in [
+            "MODIFY s VARCHAR(9) COLLATE utf8mb4_bin",
+            "ALTER d SET DEFAULT '2020-01-02'",
+            "MODIFY fee INT AS (id * 3)",
+            "DROP CONSTRAINT c, ADD CONSTRAINT e CHECK (id >= 0)",
+            "DEFAULT COLLATE utf8mb4_unicode_ci",
+        ] {
+            source.run(&["SET sql_log_bin = 0", &format!("ALTER TABLE shop.t {change}")]).await?;
+            let refusal = import.ends_with(1, cutover).await.context(change)?;
+            ensure!(refusal.contains("1 rows or definitions differ"), "{change}: {refusal}");
+            import.ends_with(0, "verify 1 --repair").await?;
+        }
+
+        let rounding = if source.is_mysql { "TRUNCATE" } else { "ROUND" };
+        let mode = format!("SET sql_mode = 'TIME_{rounding}_FRACTIONAL'");
+        source.run(&[&mode, "ALTER TABLE shop.t ADD at TIME DEFAULT '10:00:00.7'"]).await?;
+        import.ends_with(0, cutover).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["INSERT INTO shop.t (id) VALUES (1)"]).await?;
+        let row = sql::rows(&mut client, "SELECT fee, d, at FROM shop.t").await?;
+        let time = if source.is_mysql { "10:00:00" } else { "10:00:01" };
+        ensure!(row == [["3", "2020-01-02", time]], "{row:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cutover_stops_only_at_an_event_whose_variables_would_change() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop CHARSET latin1",
+            "CREATE USER owner ACCOUNT LOCK",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE DEFINER = owner EVENT shop.plain ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM t",
+            "CREATE DEFINER = owner EVENT shop.typed ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' \
+             DO BEGIN DECLARE s VARCHAR(9); END",
+            "ALTER DATABASE shop CHARSET utf8mb4",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let cutover = "cutover 1 --old-server unchanged --yes";
+        let (code, _, messages) = import.output(cutover).await?;
+        ensure!(code != Some(0) && messages.contains("event shop.typed is older"), "{messages}");
+
+        source.run(&["DROP EVENT shop.typed"]).await?;
+        import.ends_with(0, cutover).await?;
+        let status = "SELECT status FROM information_schema.events WHERE event_schema = 'shop'";
+        ensure!(sql::rows(&mut cluster.connect().await?, status).await? == [["ENABLED"]]);
+        Ok(())
+    }
+}
