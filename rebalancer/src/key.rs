@@ -48,9 +48,8 @@ pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPar
         KeyType::Collated(..) | KeyType::Uuid => Literal::Text(Cow::Borrowed(text)),
         KeyType::Numeric(..) => return text.parse().ok().map(whole_number),
         KeyType::Binary { .. } => return None,
-        KeyType::Date | KeyType::DateTime { .. } | KeyType::Time { .. } | KeyType::Timestamp(_) => {
-            Literal::Temporal(Cow::Borrowed(text))
-        }
+        KeyType::Date | KeyType::DateTime { .. } => return key_type.canonical_stored_date(text),
+        KeyType::Time { .. } | KeyType::Timestamp(_) => Literal::Temporal(Cow::Borrowed(text)),
     };
     key_type.canonical_in_utc(&literal).ok()
 }
@@ -154,7 +153,10 @@ mod tests {
         assert_eq!(canonical_part(&latin1, b"\x80 "), Some(euro));
         let binary = key_type("binary(3)", None);
         assert_eq!(canonical_part(&binary, b"a\0\0"), Some(KeyPart::Bytes(b"a\0\0".to_vec())));
-        assert_eq!(canonical_part(&key_type("date", None), b"0000-00-00"), None);
+        assert_eq!(
+            canonical_part(&key_type("date", None), b"0000-00-00"),
+            Some(KeyPart::Temporal(0))
+        );
     }
 
     #[test]

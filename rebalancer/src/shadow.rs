@@ -8,6 +8,7 @@ mod conversion;
 mod dropped_values;
 mod generated;
 mod link;
+mod members;
 mod replay;
 mod sql;
 mod swap;

@@ -79,6 +79,12 @@ impl KeyType {
         })
     }
 
+    /// Returns the key of a stored DATE or DATETIME, as a server prints it, even if it is no valid date.
+    pub fn canonical_stored_date(&self, text: &str) -> Option<KeyPart> {
+        matches!(self, KeyType::Date | KeyType::DateTime { .. })
+            .then(|| temporal::parse_stored(text).map(KeyPart::Temporal))?
+    }
+
     /// Returns the canonical value of a literal that does not come from a session, such as a range
     /// bound. A TIMESTAMP is in UTC or Unix time.
     ///

@@ -43,6 +43,14 @@ pub(crate) fn parse(key_type: &KeyType, text: &str) -> Option<i64> {
     }
 }
 
+/// Parses a DATE or DATETIME as a server prints it. A lax SQL mode may have stored zeros, or February 31.
+pub(crate) fn parse_stored(text: &str) -> Option<i64> {
+    let field = |range| digits(text.get(range)?);
+    let (year, month, day) = (field(0..4)?, field(5..7)?, field(8..10)?);
+    let us = text.get(11..).map_or(Some(0), |time| Some(parse_clock(time, 6, 23)?.1))?;
+    (month <= 12 && day <= 31).then_some(((year * 13 + month) * 32 + day) * DAY_US + us)
+}
+
 /// Reads the integer forms `YYYYMMDD` (DATE, DATETIME) and `YYYYMMDDhhmmss` (DATETIME).
 pub(crate) fn parse_integer(key_type: &KeyType, value: i128) -> Option<i64> {
     let value = i64::try_from(value).ok()?;

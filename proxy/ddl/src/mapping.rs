@@ -101,6 +101,8 @@ pub fn mappings(
             let time =
                 format!("FROM_UNIXTIME(TRUNCATE(CAST({unix_s} AS DECIMAL(20,6)), {digits}))");
             forward.constants.push((column.name.clone(), time));
+        } else if !default.starts_with('\'') && default.contains("@@") {
+            return Err(format!("the default of '{}' reads a system variable", column.name));
         } else if !default.starts_with('\'') && default.contains("@`") {
             // A default's user variables are those of the session that has opened the table.
             if !default.starts_with('@') {

@@ -1,13 +1,18 @@
 //! Reads table definitions from a shard's `information_schema` after a schema change.
 
 use shardline_backend::TextResult;
+use shardline_codec::ColumnCodec;
 pub(crate) use shardline_ddl::{
     information_schema::{
         Definition, TextRow, collation_sql, columns_sql, definition, unique_keys_sql,
     },
     spec::{full_name, name_of},
 };
-use shardline_model::{catalog::Table, id::ShardId, sql::quote_qualified};
+use shardline_model::{
+    catalog::{Column, Table},
+    id::ShardId,
+    sql::quote_qualified,
+};
 use shardline_txn_driver::control::{Control, ControlError};
 
 pub(crate) fn texts(result: TextResult) -> Vec<TextRow> {
@@ -15,6 +20,13 @@ pub(crate) fn texts(result: TextResult) -> Vec<TextRow> {
     let row =
         |row: Vec<Option<bytes::Bytes>>| row.into_iter().map(|value| value.map(text)).collect();
     result.rows.into_iter().map(row).collect()
+}
+
+/// Returns the codec for the values of a column.
+pub(crate) fn codec_of(column: &Column) -> ColumnCodec {
+    let known =
+        ColumnCodec::of_type(&column.column_type, column.collation.as_deref().unwrap_or(""));
+    known.unwrap_or(ColumnCodec::Printed)
 }
 
 /// The query that fetches a shard's warnings.

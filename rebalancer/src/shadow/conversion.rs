@@ -14,6 +14,7 @@ use shardline_model::{
     sql::quote_string,
 };
 use shardline_syntax::ddl::{Column, ShownTable};
+use std::collections::BTreeSet;
 
 /// The name of the stage in the internal database.
 pub(crate) const STAGE_NAME: &str = "shadow_stage";
@@ -37,6 +38,10 @@ fn reads_clock(target: &TableSchema, mapping: &RowMapping) -> bool {
 fn declare(name: &str, column: &ColumnSchema) -> String {
     let null = if column.is_nullable { "NULL" } else { "NOT NULL" };
     format!("{} {} {null}", quoted(name), column.declared_type)
+}
+
+fn copied(column: &ColumnSchema) -> String {
+    column.codec.copy(&quoted(&column.name))
 }
 
 /// How the values of one direction are converted.
@@ -67,6 +72,8 @@ pub(super) struct Conversion {
     checks_copied_dates: bool,
     /// Expressions over an inserted row that fail as those of its new columns do.
     pub(super) expression_checks: Vec<String>,
+    /// The target's columns whose members are copied by number.
+    pub(super) numbered: BTreeSet<String>,
     /// Whether this is for the rows of [`Self::for_fitting_rows`].
     rows_fit: bool,
 }
@@ -120,6 +127,7 @@ impl Conversion {
                 .unwrap_or_default(),
             expression_checks: Vec::new(),
             checks_copied_dates: false,
+            numbered: BTreeSet::new(),
             rows_fit: false,
             pairs,
             identity,
@@ -129,12 +137,13 @@ impl Conversion {
         })
     }
 
-    /// The expression that copies a source column.
+    /// The expression that copies a column, which has its name in the source, into the target.
     pub(super) fn select(&self, name: &str) -> String {
-        let pair = self.pairs.iter().find(|it| it.source.name == name && it.is_unchanged());
-        match pair.map(|it| it.source.data_type.as_str()) {
-            // INSERT would copy it as text, which loses an empty member.
-            Some("set") => format!("CAST({} AS UNSIGNED)", quoted(name)),
+        let pair = self.pairs.iter().find(|it| it.source.name == name);
+        if let Some(pair) = pair.filter(|it| self.numbered.contains(&it.target.name)) {
+            return pair.target.codec.copy(&quoted(name));
+        }
+        match pair.filter(|it| it.is_unchanged()).map(|it| it.source.data_type.as_str()) {
             // Without these modes, INSERT checks no date that it copies to a column of the same type.
             Some("date" | "datetime")
                 if self.checks_copied_dates && !self.mode.contains("NO_ZERO_") =>
@@ -158,9 +167,7 @@ impl Conversion {
     /// MySQL adds NOT NULL in place, which rejects a NULL. The stage is copied instead, which would
     /// give a TIMESTAMP the current time. So the INSERT into the target must get the NULL.
     pub(super) fn keep_nulls_if_in_place(&mut self) {
-        if self.is_strict()
-            && self.pairs.iter().all(|it| it.source.declared_type == it.target.declared_type)
-        {
+        if self.is_in_place() {
             self.pairs.iter_mut().for_each(|it| it.target.is_nullable |= it.source.is_nullable);
         }
     }
@@ -193,6 +200,12 @@ impl Conversion {
         // A sequence would lose a value for each row.
         let checked = checked.filter(|it| !it.contains("nextval("));
         self.expression_checks = checked.map(|it| format!("LENGTH({it})")).collect();
+    }
+
+    /// Whether the server's ALTER TABLE would change only nullability, which checks no dates.
+    fn is_in_place(&self) -> bool {
+        self.is_strict()
+            && self.pairs.iter().all(|it| it.source.declared_type == it.target.declared_type)
     }
 
     fn is_strict(&self) -> bool {
@@ -278,12 +291,13 @@ impl Conversion {
     /// Fills the stage with the converted rows of each `FROM .. WHERE` clause. Its columns have
     /// their names in the source.
     pub(super) fn stage(&self, sources: &[String], errors: Errors) -> Vec<String> {
-        let columns = self
-            .pairs
-            .iter()
-            .map(|it| (declare(&it.source.name, &it.source), self.select(&it.source.name)));
+        let columns =
+            self.pairs.iter().map(|it| (declare(&it.source.name, &it.source), copied(&it.source)));
         let mut statements = fill_stage(columns, sources);
         statements.push(match errors {
+            Errors::Reported if self.is_in_place() => {
+                self.settings(|mode| !mode.starts_with("NO_ZERO_"), LENIENT, &self.zone)
+            }
             Errors::Reported => self.client_settings(),
             Errors::Ignored if self.is_strict() => self.settings(
                 |mode| mode.starts_with("TIME_") || mode == PAD_CHAR,
@@ -304,7 +318,7 @@ impl Conversion {
         let changed: Vec<_> = self.changed().enumerate().collect();
         let copies = changed.iter().flat_map(|(at, it)| {
             ["before", "after"]
-                .map(|name| (declare(&format!("{name}_{at}"), &it.source), quoted(&it.source.name)))
+                .map(|name| (declare(&format!("{name}_{at}"), &it.source), copied(&it.source)))
         });
         let key = key_text(self.identity.iter().map(|it| &it.source), "s");
         let mut statements = fill_stage(copies.chain([("row_key BLOB".to_owned(), key)]), sources);

@@ -107,7 +107,7 @@ impl DroppedValues {
             old_columns: keys
                 .iter()
                 .chain(&values)
-                .map(|(_, it)| quote_identifier(&it.name) + ", ")
+                .map(|(_, it)| it.codec.copy(&quote_identifier(&it.name)) + ", ")
                 .collect(),
         };
         let columns: String = keys

@@ -6,6 +6,7 @@ use super::{
     ShadowJob,
     conversion::{Conversion, SIGNED_SUBTRACTION},
     dropped_values::{self, DroppedValues},
+    members::numbered_columns,
     replay::{self, CHUNK_ROWS, Replay, SIDE},
     sql::CopySql,
     verify::{Verification, added_columns},
@@ -231,7 +232,10 @@ impl ShardLink {
             self.meter.rows_estimated.store(rows as u64, Ordering::Relaxed);
         }
         let row_bytes = (copy::row_bytes(&mut session, &source).await? as u64).max(16);
-        let conversion = read_conversion(&mut session, &job, &names, mapping, direction).await?;
+        let mut conversion =
+            read_conversion(&mut session, &job, &names, mapping, direction).await?;
+        let receiving = session.read_table(&names[1].0, &names[1].1).await?;
+        conversion.numbered = numbered_columns(&mut session, &receiving).await?;
         session.one(WHAT, &copy_settings(&job, session.family())).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         if direction == Direction::Forward

@@ -116,7 +116,12 @@ impl Replay {
         }
         // Altering the stage commits, so it comes first.
         if conversion.is_staged() {
-            run_all(session, &conversion.stage(&copy.sources, Errors::Reported)).await?;
+            // A revert has checked the values, and a strict mode may reject the old definition itself.
+            let errors = match self.direction {
+                Direction::Forward => Errors::Reported,
+                Direction::Reverse => Errors::Ignored,
+            };
+            run_all(session, &conversion.stage(&copy.sources, errors)).await?;
         }
 
         session.one(WHAT, "BEGIN").await?;

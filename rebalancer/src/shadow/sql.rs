@@ -6,6 +6,7 @@ use super::{
 };
 use crate::table::Table;
 use shardline_binlog::literal::quote_identifier as quoted;
+use shardline_codec::ColumnCodec;
 use shardline_model::shadow::{IdentityColumn, RowMapping};
 use shardline_replicate::key::KEYS_MAX;
 
@@ -116,7 +117,15 @@ impl CopySql {
         });
         let same = same.collect::<Vec<_>>().join(" AND ");
         let kept = self.mapping.kept.iter().enumerate();
-        let kept: Vec<_> = kept.map(|(at, name)| (name.clone(), format!("`value {at}`"))).collect();
+        let value = |at: usize, name: &String| {
+            let value = format!("`value {at}`");
+            if conversion.numbered.contains(name) {
+                ColumnCodec::Ordinal.copy(&value)
+            } else {
+                value
+            }
+        };
+        let kept: Vec<_> = kept.map(|(at, name)| (name.clone(), value(at, name))).collect();
         vec![
             self.insert_with(
                 conversion,

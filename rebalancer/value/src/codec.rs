@@ -87,6 +87,13 @@ impl ColumnCodec {
         }
     }
 
+    /// The expression with which `INSERT .. SELECT` copies the quoted `column` to one of its type. As
+    /// text, it would lose an empty member, or one that equals another. The error value of an `ENUM`
+    /// then needs a non-strict mode.
+    pub fn copy(&self, column: &str) -> String {
+        if *self == Self::Ordinal { self.select(column) } else { column.to_owned() }
+    }
+
     /// Checks a selected value that will not be written at once, which would fail.
     ///
     /// # Errors

@@ -371,12 +371,7 @@ impl<'a> StagedCopies<'a> {
     fn copy(&self, from: &str, to: &str) -> String {
         let names =
             self.columns.iter().map(|c| quote_identifier(&c.name)).collect::<Vec<_>>().join(",");
-        // A server copies these as text, which loses an empty member, or one that equals another.
-        let value =
-            |column: &FetchColumn| match self.table.column(&column.name).map(|it| it.type_name()) {
-                Some("set" | "enum") => columns::read(column, ""),
-                _ => quote_identifier(&column.name),
-            };
+        let value = |column: &FetchColumn| column.codec.copy(&quote_identifier(&column.name));
         let values = self.columns.iter().map(value).collect::<Vec<_>>().join(",");
         format!("INSERT INTO {to} ({names}) SELECT {values} FROM {from}")
     }

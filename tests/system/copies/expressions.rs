@@ -1,4 +1,4 @@
-//! The strings in a table's expressions, and the settings of its triggers, survive every copy.
+//! The strings in a table's expressions and members, and the settings of its triggers, survive every copy.
 
 mod slow {
     use crate::{
@@ -66,6 +66,69 @@ mod slow {
         assert_kept(&mut client).await.context("restored")?;
         sql::run(&mut client, &["ALTER TABLE t SHARD BY HASH (id)"]).await?;
         assert_kept(&mut client).await.context("resharded")
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_alter_and_its_revert_keep_empty_and_equal_members() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "SET sql_mode = ''",
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT, s SET('', 'a'), e ENUM('a', 'A'), z ENUM('é')) \
+             SHARD BY HASH (id)",
+            "INSERT INTO t VALUES (1, 0, 1, 2, 0), (2, 0, 3, 1, 1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let members = [["1", "2", "0"], ["3", "1", "1"]];
+        let joined =
+            "SELECT b.s + 0, b.e + 0, b.z + 0 FROM t a JOIN t b ON a.id + b.id = 3 ORDER BY b.id";
+        ensure!(sql::rows(&mut client, joined).await? == members);
+
+        for (change, read) in [
+            ("MODIFY n BIGINT", "s + 0, e + 0, z + 0"),
+            ("MODIFY n CHAR(3)", "s + 0, e + 0, z + 0"),
+            ("DROP s, DROP e, DROP z", "id * 2 - 1, 3 - id, id - 1"),
+        ] {
+            let job = start(&mut client, &format!("ALTER TABLE t {change} ASYNC")).await?;
+            reach(&mut client, &job, "watching").await?;
+            let rows = sql::rows(&mut client, &format!("SELECT {read} FROM t ORDER BY id")).await?;
+            ensure!(rows == members, "{change}: {rows:?}");
+
+            sql::run(&mut client, &["UPDATE t SET n = n + 1"]).await?;
+            steer(&mut client, "rollback", &job).await?;
+            reach(&mut client, &job, "rolled back").await?;
+            let rows =
+                sql::rows(&mut client, "SELECT s + 0, e + 0, z + 0 FROM t ORDER BY id").await?;
+            ensure!(rows == members, "{change}, reverted: {rows:?}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reshard_follows_rows_whose_key_is_an_invalid_date() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "3"], None).await?;
+        let mut client = cluster.connect().await?;
+        let days =
+            ["0000-00-00", "0000-01-01", "1971-00-00", "1980-05-00", "2020-00-01", "2020-02-31"];
+        let rows = days.iter().enumerate().map(|(id, day)| format!("({id}, '{day}', 0)"));
+        let setup = [
+            "SET sql_mode = 'ALLOW_INVALID_DATES'",
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, k DATE, v INT)",
+            &format!("INSERT INTO t VALUES {}", Vec::from_iter(rows).join(",")),
+        ];
+        sql::run(&mut client, &setup).await?;
+        let job = start(&mut client, "ALTER TABLE t SHARD BY HASH (k) ASYNC").await?;
+        reach(&mut client, &job, "watching").await?;
+        sql::run(&mut client, &["UPDATE t SET v = 1"]).await?;
+        steer(&mut client, "rollback", &job).await?;
+        reach(&mut client, &job, "rolled back").await?;
+        let found = sql::rows(&mut client, "SELECT k FROM t WHERE v = 1 ORDER BY id").await?;
+        ensure!(found.concat() == days, "{found:?}");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -186,6 +186,10 @@ async fn conversions_equal_those_of_one_server() -> Result<()> {
 
     let divides = "ALTER TABLE t ADD third TEXT DEFAULT (CONCAT(id / 3)) ASYNC";
     ensure!(sql::error_of(&mut pair.proxy, divides).await? == 1846);
+    if !shardline_tests::server::is_mysql() {
+        let reads_mode = "ALTER TABLE t ADD mode TEXT DEFAULT (@@sql_mode) ASYNC";
+        ensure!(sql::error_of(&mut pair.proxy, reads_mode).await? == 1846);
+    }
 
     let mut random = Random::new(random::number("SHARDLINE_SEED", 1));
     let mut differences = Vec::new();
@@ -499,6 +503,7 @@ mod slow {
             (text, "CHANGE n m BIGINT, ADD g INT DEFAULT (m + 1)"),
             (day, "MODIFY n BIGINT"),
             (day, "MODIFY n TINYINT"),
+            (day, "MODIFY n INT NOT NULL"),
             (("DATETIME", "'2020-02-31'"), "MODIFY n BIGINT"),
         ] {
             for mode in ["STRICT_ALL_TABLES", "TRADITIONAL"] {

@@ -155,7 +155,7 @@ pub(crate) async fn create_one(
     let query = shardline_ddl::information_schema::collation_sql(&object.database);
     let creation = object.creation(Destination {
         collation: &session.texts(&query).await?.concat().concat(),
-        may_be_mariadb_proxy: session.is_mariadb().await?,
+        may_be_mariadb_proxy: session.is_proxy && session.is_mariadb().await?,
         settings: SETTINGS,
     });
 

@@ -9,7 +9,7 @@ use super::shards::{self, ShardFailure};
 use crate::{
     cluster::{
         context::Shared,
-        schema::{TextRow, texts},
+        schema::{TextRow, codec_of, texts},
         stream::{next_row, open_rows},
     },
     error::{SqlError, failure::BackendFailure},
@@ -18,7 +18,6 @@ use shardline_backend::{
     ConnClass, ConnRequest, PooledConnection, TextLimits,
     state::{Names, SessionState, SqlLiteral},
 };
-use shardline_codec::ColumnCodec;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     change::Change,
@@ -144,8 +143,9 @@ impl<'a> Servers<'a> {
     /// copies of an earlier attempt.
     async fn duplicates(&mut self, table: &Table, again: bool) -> Result<Vec<String>, Failed> {
         let mut found = Vec::new();
-        let digests = stored(table)
-            .map(|column| format!("IFNULL(MD5({}),'')", codec(column).select(&collated(column))));
+        let digests = stored(table).map(|column| {
+            format!("IFNULL(MD5({}),'')", codec_of(column).select(&collated(column)))
+        });
         let digest = format!("MD5(CONCAT_WS(',',{}))", digests.collect::<Vec<_>>().join(","));
         let digest_column = Column {
             name: "digest".into(),
@@ -277,8 +277,9 @@ impl<'a> Servers<'a> {
         condition: impl Fn(ShardId) -> String,
         insert: &str,
     ) -> Result<(), Failed> {
-        let list: Vec<_> = values.iter().map(|(column, sql)| codec(column).select(sql)).collect();
-        let codecs: Vec<_> = values.iter().map(|(column, _)| codec(column)).collect();
+        let list: Vec<_> =
+            values.iter().map(|(column, sql)| codec_of(column).select(sql)).collect();
+        let codecs: Vec<_> = values.iter().map(|(column, _)| codec_of(column)).collect();
         let head = format!(
             "SELECT {},{} FROM {}",
             self.owner_sql(table),
@@ -413,10 +414,4 @@ fn collated(column: &Column) -> String {
         Some(collation) => format!("({})", collation.convert_sql(&quote_identifier(&column.name))),
         None => quote_identifier(&column.name),
     }
-}
-
-fn codec(column: &Column) -> ColumnCodec {
-    let known =
-        ColumnCodec::of_type(&column.column_type, column.collation.as_deref().unwrap_or(""));
-    known.unwrap_or(ColumnCodec::Printed)
 }

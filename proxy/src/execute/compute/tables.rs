@@ -286,7 +286,9 @@ impl ComputeConnection {
         let (full, from) = (full_name(copy), full_name(&of.table));
         let names = of.columns.iter().map(|column| quote_identifier(&column.name));
         let names = names.collect::<Vec<_>>().join(",");
-        let fill = format!("INSERT INTO {full} ({names}) SELECT {names} FROM {from}");
+        let values = of.columns.iter().map(|it| it.codec.copy(&quote_identifier(&it.name)));
+        let values = values.collect::<Vec<_>>().join(",");
+        let fill = format!("INSERT INTO {full} ({names}) SELECT {values} FROM {from}");
         self.copy_table(&full, &of.table, &fill).await
     }
 

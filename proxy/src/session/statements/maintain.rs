@@ -6,7 +6,7 @@ use crate::execute::{
     transaction::{commit::is_guarded, write_set::check_of},
 };
 use crate::{
-    cluster::schema::{full_name, name_of, texts},
+    cluster::schema::{codec_of, full_name, name_of, texts},
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -141,8 +141,13 @@ async fn owned_checksum(
     let owned =
         owner.ok_or_else(|| SqlError::no_such_table(&table.database, &table.name))?.sql(shard);
     let stored = table.columns.iter().filter(|column| !column.generated);
-    let columns =
-        stored.map(|column| quote_identifier(&column.name)).collect::<Vec<_>>().join(", ");
+    let (columns, values): (Vec<_>, Vec<_>) = stored
+        .map(|column| {
+            let name = quote_identifier(&column.name);
+            (name.clone(), codec_of(column).copy(&name))
+        })
+        .unzip();
+    let (columns, values) = (columns.join(", "), values.join(", "));
     let failed = |error| match BackendFailure::from(error) {
         BackendFailure::Told(error) => error,
         BackendFailure::Lost(reason) => {
@@ -157,7 +162,7 @@ async fn owned_checksum(
         "SET NAMES utf8mb4, sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO', autocommit = 1",
         "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
         &format!("CREATE TEMPORARY TABLE {COPY} LIKE {name}"),
-        &format!("INSERT INTO {COPY} ({columns}) SELECT {columns} FROM {name} WHERE {owned}"),
+        &format!("INSERT INTO {COPY} ({columns}) SELECT {values} FROM {name} WHERE {owned}"),
     ] {
         connection.query_ok(sql.as_bytes()).await.map_err(failed)?;
     }
