@@ -54,7 +54,7 @@ const ALLOWED: [(&str, &str); 52] = [
     ("advisor", "lexer config syntax"),
     (
         "import",
-        "BASE wire binlog mysql codec replicate router ddl passthrough advisor syntax repair",
+        "BASE wire binlog mysql codec replicate router ddl programs passthrough advisor syntax repair",
     ),
     ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax repair"),
     ("failover", "BASE wire binlog mysql backend admin local backup repair"),

@@ -2,7 +2,7 @@
 //! that expressions and time zones mean what they do there.
 
 mod parse;
-mod schedule;
+pub mod schedule;
 pub mod show;
 
 use parse::{Clauses, EventStatement, ScheduleSql};

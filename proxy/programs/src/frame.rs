@@ -35,6 +35,8 @@ pub struct Frame {
     levels: Vec<Level>,
     /// The unfetched rows of each open cursor, in reverse order.
     pub cursors: HashMap<usize, TextResult>,
+    /// The collation of each column of the cursors that are fetched into records.
+    pub field_collations: HashMap<usize, Vec<Option<String>>>,
 }
 
 /// A stored function on all shards that converts a value to its parameter's declared type.
@@ -111,6 +113,7 @@ impl Frame {
             at: 0,
             levels: Vec::new(),
             cursors: HashMap::new(),
+            field_collations: HashMap::new(),
         }
     }
 

@@ -5,6 +5,7 @@
 //! first, and [`settle`] then gives each side the state that its role needs, also after a crash.
 
 pub(crate) mod counters;
+mod events;
 
 use crate::{
     definers,
@@ -147,16 +148,21 @@ impl Link {
         } else if !force {
             self.refuse_starting_events(&tracker.job.settings.databases).await?;
         }
-        pause_events(&mut primary, force, tracker).await?;
+        let next_event = self.pause_events(&mut primary, force, tracker).await?;
+        let deadline = Instant::now() + SWITCH_MAX;
+        let deadline = next_event.map_or(deadline, |it| it.min(deadline));
         let mut next_log = self.sides.log(self.target.side).await?;
         let mut counters = counters::Counters::default();
         counters.carry(&mut self, None, tracker).await?;
         loop {
             if !self.close_in(tracker, LAG_MAX, deadline).await? {
+                let limit = match next_event {
+                    Some(due) if due == deadline => "before the next event was due".to_owned(),
+                    _ => format!("within {} s", SWITCH_MAX.as_secs()),
+                };
                 return Err(ImportError::Blocked(format!(
-                    "within {} s, there was no moment at which the copy was current and all \
-                     transactions ended in time; check SHOW PROCESSLIST, and retry",
-                    SWITCH_MAX.as_secs()
+                    "{limit}, there was no moment at which the copy was current and all \
+                     transactions ended in time; check SHOW PROCESSLIST, and retry"
                 )));
             }
             let triggers =
@@ -235,22 +241,6 @@ impl Link {
             Err(ImportError::Superseded) => Ok(false),
             done => done.map(|_| true),
         }
-    }
-
-    async fn refuse_starting_events(&mut self, databases: &[String]) -> Result<()> {
-        if runs_events(&mut self.origin).await? || !runs_events(&mut self.target).await? {
-            return Ok(());
-        }
-        for database in databases {
-            let events = self.origin.objects(database, ObjectKind::Event).await?;
-            if let Some((name, _)) = events.iter().find(|(_, status)| status == "ENABLED") {
-                return Err(ImportError::Blocked(format!(
-                    "the old server would run event {name}, while the cluster's scheduler is off; \
-                     disable the event or the old server's scheduler, or pass --force"
-                )));
-            }
-        }
-        Ok(())
     }
 
     async fn record_definers(&mut self, tracker: &mut Tracker) -> Result<()> {
@@ -375,43 +365,6 @@ async fn enable_binlog(tracker: &mut Tracker) -> Result<()> {
     let enabled = tracker.importer.host.set_binlog(true).await;
     enabled
         .map_err(|why| ImportError::Blocked(why).during("enable the cluster binlog for a rollback"))
-}
-
-async fn runs_events(server: &mut Server) -> Result<bool> {
-    Ok(!matches!(&*server.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED"))
-}
-
-/// Disables the origin's events, which no hold can stop.
-async fn pause_events(origin: &mut Server, force: bool, tracker: &mut Tracker) -> Result<()> {
-    let mut enabled = Vec::new();
-    for database in &tracker.job.settings.databases {
-        let events = origin.objects(database, ObjectKind::Event).await?.into_iter();
-        enabled.extend(events.filter(|(_, status)| status == "ENABLED").map(|(name, _)| name));
-    }
-    for name in enabled.iter().filter(|_| !force) {
-        if origin.would_change_variables(name).await? {
-            return Err(ImportError::Blocked(format!(
-                "event {name} is older than the default collation of its database, which its \
-                 variables would get when it is disabled; declare their collation, or pass --force"
-            )));
-        }
-    }
-    tracker.job.switch.paused_events.extend(enabled);
-    if origin.side == Side::Source
-        && !tracker.job.switch.paused_events.is_empty()
-        && !runs_events(origin).await?
-    {
-        tracker.job.switch.paused_events.clear();
-        let text =
-            "The old server's event scheduler is off, so its events stay disabled in the cluster.";
-        tracker.job.note(text.to_owned());
-    }
-    tracker.save().await?;
-    for event in &tracker.job.switch.paused_events {
-        let disabled = origin.set_event(event, "DISABLE").await;
-        disabled.map_err(|error| error.during(format!("disable event {event}")))?;
-    }
-    Ok(())
 }
 
 /// Holds new statements, and returns the held route with its version.

@@ -10,18 +10,19 @@ use crate::{
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
+    objects::KINDS,
     server::Server,
     shape::Shape,
     tracker::Tracker,
 };
 use row_contents::RowContents;
 use shardline_base::unix_s;
-use shardline_codec::definition::TableSchema;
+use shardline_codec::{definition::TableSchema, object::DefinitionEntry};
 use shardline_replicate::{
     key::{Key, readable},
     verify::{
         DifferenceKind, Replication, Verifier, differing_collation, differing_column,
-        differing_expression, has_same_default_collation, has_same_foreign_keys,
+        differing_expression, differing_members, has_same_default_collation, has_same_foreign_keys,
         missing_constraint,
         programs::{self, Programs},
         virtual_index::{REMEDY, find_local_index},
@@ -136,6 +137,11 @@ impl Link {
             Programs::from_iter(all)
         };
 
+        for database in &tracker.job.settings.databases {
+            let stale = self.differing_objects(database).await?;
+            tracker.job.checkpoint.has_stale_list |= !stale.is_empty();
+            tracker.job.checkpoint.stale.extend(stale);
+        }
         let job = &mut tracker.job;
         for database in &job.settings.databases {
             let wanted = comparable(programs::read(&mut self.origin, database).await?);
@@ -147,6 +153,41 @@ impl Link {
             }
         }
         self.sync_objects(tracker).await
+    }
+
+    /// Returns the objects whose statements or settings differ, but for their definers and an event's status.
+    async fn differing_objects(&mut self, database: &str) -> Result<Vec<(ObjectKind, Name)>> {
+        let mut differing = Vec::new();
+        for kind in KINDS.into_iter().filter(|it| *it != ObjectKind::Sequence) {
+            let present = self.target.objects(database, kind).await?;
+            let wanted = self.origin.objects(database, kind).await?;
+            for (name, _) in wanted.into_iter().filter(|it| present.iter().any(|own| own.0 == it.0))
+            {
+                let both = async {
+                    let mut wanted = self.origin.object(kind, &name).await?.definition;
+                    self.dialect.adapt_object(&mut wanted);
+                    Ok::<_, ImportError>([
+                        wanted,
+                        self.target.object(kind, &name).await?.definition,
+                    ])
+                };
+                let essence = |mut it: DefinitionEntry| {
+                    it.set_definer("");
+                    it.disable("DISABLE");
+                    (
+                        it.statement(),
+                        it.settings.map(|it| (it.sql_mode, it.time_zone, it.collation)),
+                    )
+                };
+                match both.await.map(|it| it.map(essence)) {
+                    Ok([wanted, found]) if wanted == found => {}
+                    // It may have been dropped meanwhile.
+                    Err(error) if !error.is_rejection() => return Err(error),
+                    Ok(_) | Err(_) => differing.push((kind, name)),
+                }
+            }
+        }
+        Ok(differing)
     }
 
     /// A proxy reads one shard's definition and one copy of a broadcast table, and a scan uses no
@@ -241,7 +282,8 @@ impl Link {
                     || differing_collation(&wanted, &found, are_alike).is_some()
                     || !has_same_foreign_keys(&wanted.create, &found.create)
                     || missing_constraint(&wanted.create, &found.create).is_some()
-                    || (has_same_family && differs_in_family(&wanted.create, &found.create)) =>
+                    || (has_same_family && differs_in_family(&wanted.create, &found.create))
+                    || (has_same_family && differing_members(&wanted, &found).is_some()) =>
             {
                 Err(DifferenceKind::Changed)
             }

@@ -1,5 +1,5 @@
-//! Imports of what old databases have collected: tables of other engines, and events that are older
-//! than their database's collation.
+//! Imports of what old databases have collected: tables of other engines, unlogged changes of
+//! definitions, and events.
 
 mod slow {
     use crate::import::cluster;
@@ -39,7 +39,8 @@ mod slow {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, s VARCHAR(9), d DATE DEFAULT '2020-01-01', \
                       fee INT AS (id * 2), CONSTRAINT c CHECK (id > 0)) COLLATE utf8mb4_general_ci";
-        source.run(&["CREATE DATABASE shop", create]).await?;
+        let owner = ["CREATE USER owner ACCOUNT LOCK", "GRANT ALL ON shop.* TO owner"];
+        source.run(&["CREATE DATABASE shop", create, owner[0], owner[1]]).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
         let cutover = "cutover 1 --old-server unchanged --yes";
         for change in [
@@ -55,6 +56,13 @@ mod slow {
             import.ends_with(0, "verify 1 --repair").await?;
         }
 
+        source
+            .run(&["CREATE DEFINER = owner VIEW shop.v AS SELECT id FROM shop.t WHERE id > 5"])
+            .await?;
+        import.ends_with(0, "verify 1").await?;
+        let checked = "ALTER DEFINER = owner VIEW shop.v AS SELECT id FROM shop.t WHERE id > 5 WITH CHECK OPTION";
+        source.run(&["SET sql_log_bin = 0", checked]).await?;
+
         let rounding = if source.is_mysql { "TRUNCATE" } else { "ROUND" };
         let mode = format!("SET sql_mode = 'TIME_{rounding}_FRACTIONAL'");
         source.run(&[&mode, "ALTER TABLE shop.t ADD at TIME DEFAULT '10:00:00.7'"]).await?;
@@ -64,6 +72,51 @@ mod slow {
         let row = sql::rows(&mut client, "SELECT fee, d, at FROM shop.t").await?;
         let time = if source.is_mysql { "10:00:00" } else { "10:00:01" };
         ensure!(row == [["3", "2020-01-02", time]], "{row:?}");
+        let view = sql::rows(&mut client, "SHOW CREATE VIEW shop.v").await?.concat().concat();
+        ensure!(view.contains("CHECK OPTION"), "{view}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn daily_events_run_once_and_whole_around_a_cutover_and_a_rollback() -> Result<()> {
+        const EVENTS: usize = 6;
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop",
+            "CREATE USER owner ACCOUNT LOCK",
+            "GRANT ALL ON shop.* TO owner",
+            "GRANT PROCESS ON *.* TO migrator",
+            "CREATE TABLE shop.run (id INT AUTO_INCREMENT PRIMARY KEY, event INT, step INT)",
+        ];
+        source.run(&setup).await?;
+        import
+            .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+            .await?;
+
+        let mut sides = [source.server.connect().await?, cluster.connect().await?];
+        for (at, verb) in ["cutover 1 --old-server unchanged", "rollback 1"].into_iter().enumerate()
+        {
+            for second in 1..=EVENTS {
+                let event = at * EVENTS + second;
+                let note =
+                    |step: u8| format!("INSERT INTO run (event, step) VALUES ({event}, {step})");
+                let create = format!(
+                    "CREATE DEFINER = owner EVENT shop.e{event} ON SCHEDULE EVERY 1 DAY \
+                     STARTS NOW() + INTERVAL {second} SECOND - INTERVAL 3 DAY \
+                     DO BEGIN {}; DO SLEEP({}); {}; END",
+                    note(1),
+                    if second == EVENTS { 5 } else { 0 },
+                    note(2)
+                );
+                sql::run(&mut sides[at], &[create]).await?;
+            }
+            import.ends_with(0, &format!("{verb} --yes")).await?;
+
+            let runs = "SELECT COUNT(*), COUNT(DISTINCT event, step) FROM shop.run";
+            let runs = sql::rows(&mut sides[1 - at], runs).await?.concat();
+            ensure!(runs == vec![(2 * EVENTS * (at + 1)).to_string(); 2], "{verb}: {runs:?}");
+        }
         Ok(())
     }
 

@@ -6,17 +6,20 @@ use shardline_model::event::{Event, Interval};
 
 const DAY_S: u64 = 86_400;
 
+/// Builds the expression for [`Interval::length`].
+pub fn length_sql(quantity: &str, unit: &str) -> String {
+    let counted = if Interval::is_in_months(unit) { "MONTH" } else { "SECOND" };
+    let origin = "TIMESTAMP '2000-01-01 00:00:00'";
+    format!("TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL {quantity} {unit})")
+}
+
 /// Builds the query for the start, the end, the quantity and the length of the period.
 pub(super) fn values_sql(wanted: &ScheduleSql) -> String {
     let time = |sql: &str| format!("CAST(({sql}) AS DATETIME)");
     let every = wanted.every.as_ref().map_or("NULL, NULL".to_owned(), |(value, unit)| {
-        let counted = if Interval::is_in_months(unit) { "MONTH" } else { "SECOND" };
-        let origin = "TIMESTAMP '2000-01-01 00:00:00'";
         // The derived table evaluates the quantity once.
-        format!(
-            "_shardline_n, TIMESTAMPDIFF({counted}, {origin}, {origin} + INTERVAL _shardline_n {unit}) \
-             FROM (SELECT ({value}) AS _shardline_n) AS quantity"
-        )
+        let length = length_sql("_shardline_n", unit);
+        format!("_shardline_n, {length} FROM (SELECT ({value}) AS _shardline_n) AS quantity")
     });
     let starts = time(wanted.starts.as_deref().unwrap_or("NOW()"));
     format!("SELECT {starts}, {}, {every}", time(wanted.ends.as_deref().unwrap_or("NULL")))
@@ -55,7 +58,7 @@ pub(super) fn set(
 
 /// Builds the query for the local time at `after`, then in Unix time the event's end and its
 /// executions around `after`. Days and months follow the calendar of the event's time zone.
-pub(super) fn next_sql(event: &Event, after: u64) -> String {
+pub fn next_sql(event: &Event, after: u64) -> String {
     let origin = "TIMESTAMP '1970-01-01 00:00:00'";
     let zone = format!("'{}'", event.time_zone.replace(['\'', '\\'], ""));
     let unix = |local: &str| {
@@ -91,7 +94,7 @@ pub(super) fn next_sql(event: &Event, after: u64) -> String {
 }
 
 /// Returns the first execution after `after`, from the result of [`next_sql`].
-pub(super) fn next(values: &[Option<String>], after: u64) -> Option<u64> {
+pub fn next(values: &[Option<String>], after: u64) -> Option<u64> {
     let mut times = values.iter().skip(1).map(|time| time.as_ref()?.parse::<u64>().ok());
     let ends = times.next()?.unwrap_or(u64::MAX);
     times.flatten().find(|time| *time > after).filter(|time| *time <= ends)

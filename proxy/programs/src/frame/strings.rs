@@ -45,7 +45,11 @@ impl Frame {
         let value = self.values.get(variable).filter(|it| it.string().is_some())?;
         match &self.procedure.variables[variable].kind {
             VariableType::Any => value.collation().map(Collation::named),
-            kind => Collation::of_variable(kind, &self.strings.database_collation),
+            kind => Collation::of_variable(
+                kind,
+                &self.strings.database_collation,
+                self.strings.is_mariadb,
+            ),
         }
     }
 }
@@ -66,7 +70,7 @@ impl<'a> Strings<'a> {
         let differs = |(variable, collation): &(usize, Collation)| {
             let is_usual = collation.name() == Some(&frame.strings.connection_collation)
                 && quoted(&frame.values[*variable]).is_some();
-            !is_usual && !collation.is_binary()
+            !is_usual && !matches!(frame.values[*variable].string(), Some(Value::Binary(_)))
         };
         let need_collations = variables.iter().any(differs);
         let may_be_explicit =
@@ -87,6 +91,7 @@ impl<'a> Strings<'a> {
             (ValueForm::Number | ValueForm::UnixTime | ValueForm::Json | ValueForm::Shown, _) => {
                 return None;
             }
+            // The bytes of a string depend on its character set.
             (_, Some(Storage::Binary | Storage::Varbinary)) if !collation.has_literal_bytes() => {
                 self.frame.value(variable).typed()
             }

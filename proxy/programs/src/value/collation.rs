@@ -16,9 +16,12 @@ pub struct Collation(String);
 
 impl Collation {
     /// Returns that of a variable; `None` if it is no string. `database` is the default.
-    pub fn of_variable(kind: &VariableType, database: &str) -> Option<Self> {
+    pub fn of_variable(kind: &VariableType, database: &str, is_mariadb: bool) -> Option<Self> {
         let VariableType::Declared { text, charset, .. } = kind else { return None };
         let name = match charset {
+            Charset::None if is_mariadb && DataType::of(text).storage() == Storage::Json => {
+                "utf8mb4_bin"
+            }
             Charset::None => has_bytes(text).then_some("binary")?,
             Charset::Database => Some(database).filter(|it| !it.is_empty())?,
             Charset::Written { charset, collation } => collation.as_ref().or(charset.as_ref())?,

@@ -95,6 +95,14 @@ impl TypedValue {
         origin(column, catalog).is_some_and(|(table, _)| !table.is_view())
     }
 
+    /// Returns the collation of the table or view column that a result column shows.
+    pub fn column_collation<'c>(
+        column: &ColumnDefinition,
+        catalog: &'c Catalog,
+    ) -> Option<&'c str> {
+        origin(column, catalog)?.1.collation.as_deref()
+    }
+
     /// Returns a signed integer, or NULL.
     pub fn of_integer(number: Option<i64>) -> Self {
         number.map_or(Value::Null, |it| Value::Number(it.to_string())).into()

@@ -3,6 +3,7 @@
 //! runs the body instead. The shards store the definitions.
 
 mod calls;
+mod collations;
 pub(crate) mod context;
 pub(crate) mod convert;
 pub(crate) mod details;
@@ -202,7 +203,13 @@ impl Session {
                 }
                 let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
                 let query = frame.written(&query, &self.exec.catalog());
-                frame.cursors.insert(*cursor, self.cursor_rows(&query).await?);
+                let rows = self.cursor_rows(&query).await?;
+                let fills_record = |it: &Instruction| matches!(it, Instruction::FetchFields { cursor: own, .. } if own == cursor);
+                if frame.procedure.code.iter().any(fills_record) {
+                    let collations = Box::pin(self.column_collations(&query, &rows)).await?;
+                    frame.field_collations.insert(*cursor, collations);
+                }
+                frame.cursors.insert(*cursor, rows);
             }
             Instruction::Fetch { cursor, into } => {
                 return self.fetch(frame, *cursor, into.iter().copied().map(Some).collect()).await;
@@ -327,7 +334,9 @@ impl Session {
         let Some(row) = rows.rows.pop() else {
             return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
         };
-        let cells = self.typed_row(&rows.columns, &row);
+        let mut collations = frame.field_collations.get(&cursor).into_iter().flatten();
+        let cells = self.typed_row(&rows.columns, &row).into_iter();
+        let cells = cells.map(|cell| cell.collated(collations.next().and_then(Option::as_deref)));
         let fetched = into
             .into_iter()
             .zip(cells)

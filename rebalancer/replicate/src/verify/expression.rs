@@ -2,7 +2,7 @@
 //! parentheses, conversions and the character sets of strings differently. No I/O.
 
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
-use shardline_syntax::ddl::{Column, ShownTable};
+use shardline_syntax::ddl::{Attribute, AttributeKind, Column, ShownTable};
 
 const OPERATORS: [&str; 11] =
     ["AND", "OR", "XOR", "NOT", "IN", "BETWEEN", "IS", "NULL", "LIKE", "DIV", "MOD"];
@@ -16,18 +16,28 @@ enum Term {
 }
 
 /// Describes the first generated column, default or CHECK constraint whose expressions differ. Versions
-/// rename functions, so those count only if both `have_same_version`.
+/// print types, functions and parentheses differently, so those count only if both `have_same_version`.
 pub fn differing_expression(wanted: &str, found: &str, have_same_version: bool) -> Option<String> {
     let tables = [wanted, found].map(ShownTable::parse);
     let of_column = |table: &ShownTable<'_>, column: &Column| {
-        let default = column.default_value().filter(|_| column.has_default_expression());
-        let text = column.expression().or(default).map_or("", |span| &table.text[span]);
-        tokenize(text).map(|tokens| terms(&tokens, 0..tokens.len(), have_same_version))
+        let text = if have_same_version {
+            // MySQL prints a column's collation or not, depending on how it was declared.
+            let is_collation = |it: &&Attribute| {
+                matches!(it.kind, AttributeKind::Charset(_) | AttributeKind::Collate(_))
+            };
+            let clauses = column.attributes.iter().filter(is_collation);
+            let line = table.column_line(&column.name)?.to_owned();
+            clauses.fold(line, |line, it| line.replacen(&table.text[it.span.clone()], "", 1))
+        } else {
+            let default = column.default_value().filter(|_| column.has_default_expression());
+            column.expression().or(default).map_or("", |span| &table.text[span]).to_owned()
+        };
+        tokenize(&text).map(|tokens| terms(&tokens, 0..tokens.len(), have_same_version))
     };
     for (one, other) in tables[0].columns().zip(tables[1].columns()) {
         let both = of_column(&tables[0], one).zip(of_column(&tables[1], other));
         if both.is_some_and(|(one, other)| !are_same(&one, &other)) {
-            return Some(format!("the expression of column '{}'", one.name));
+            return Some(format!("the definition of column '{}'", one.name));
         }
     }
 
@@ -44,7 +54,7 @@ fn tokenize(text: &str) -> Option<Tokens<'_>> {
 }
 
 /// The terms of each CHECK constraint of a table or its columns.
-fn checks(create: &str, with_functions: bool) -> Option<Vec<Vec<Term>>> {
+fn checks(create: &str, is_exact: bool) -> Option<Vec<Vec<Term>>> {
     let tokens = tokenize(create)?;
     let group = |start: usize| {
         let mut depth = 0;
@@ -53,38 +63,44 @@ fn checks(create: &str, with_functions: bool) -> Option<Vec<Vec<Term>>> {
             depth -= i32::from(tokens[*at].kind == TokenKind::RightParen);
             depth == 0
         });
-        terms(&tokens, start..end.unwrap_or(start), with_functions)
+        terms(&tokens, start..end.unwrap_or(start), is_exact)
     };
     let starts = (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "CHECK"));
     Some(starts.map(|at| group(at + 1)).collect())
 }
 
-fn terms(tokens: &Tokens<'_>, range: std::ops::Range<usize>, with_functions: bool) -> Vec<Term> {
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
-    let term = |at: usize| {
-        let text = tokens.text(at);
-        match tokens[at].kind {
-            TokenKind::LeftParen
-            | TokenKind::RightParen
-            | TokenKind::Dot
-            | TokenKind::Introducer => None,
-            TokenKind::Hex => Some(Term::String(None)),
+/// With `is_exact`, it omits only the conversions that MySQL adds when it reads its own text again.
+fn terms(tokens: &Tokens<'_>, range: std::ops::Range<usize>, is_exact: bool) -> Vec<Term> {
+    let (mut terms, mut groups) = (Vec::new(), Vec::new());
+    for at in range {
+        let (text, previous) = (tokens.text(at), at.wrapping_sub(1));
+        let is_kept = match tokens[at].kind {
+            TokenKind::LeftParen => {
+                groups.push(is_exact && !tokens.is_keyword(previous, "CONVERT"));
+                groups.last() == Some(&true)
+            }
+            TokenKind::RightParen => groups.pop() == Some(true),
+            TokenKind::Dot | TokenKind::Introducer => false,
+            TokenKind::Word if is_exact => {
+                !["CONVERT", "USING"].iter().any(|it| tokens.is_keyword(at, it))
+                    && !tokens.is_keyword(previous, "USING")
+            }
+            TokenKind::Word => OPERATORS.iter().any(|it| tokens.is_keyword(at, it)),
+            _ => true,
+        };
+        let is_introduced = tokens.kind(previous) == Some(TokenKind::Introducer);
+        terms.extend(is_kept.then(|| match tokens[at].kind {
+            TokenKind::Hex if is_introduced || !is_exact => Term::String(None),
             TokenKind::String => {
                 let is_plain = |it: &u8| (b' '..=b'~').contains(it) && !b"?\\'".contains(it);
                 let value = unquote(text, tokens.mode).into_owned();
-                Some(Term::String(Some(value).filter(|it| it.iter().all(is_plain))))
+                let is_stable = (is_exact && !is_introduced) || value.iter().all(is_plain);
+                Term::String(is_stable.then_some(value))
             }
-            TokenKind::Word => {
-                let is_function = with_functions
-                    && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
-                    && !is_any(at, &["CONVERT", "CAST"]);
-                (is_function || is_any(at, &OPERATORS))
-                    .then(|| Term::Exact(text.to_ascii_lowercase()))
-            }
-            _ => Some(Term::Exact(String::from_utf8_lossy(text).to_lowercase().into_bytes())),
-        }
-    };
-    range.filter_map(term).collect()
+            _ => Term::Exact(String::from_utf8_lossy(text).to_lowercase().into_bytes()),
+        }));
+    }
+    terms
 }
 
 fn are_same(one: &[Term], other: &[Term]) -> bool {
@@ -109,7 +125,14 @@ mod tests {
         };
         for (one, other, expected) in [
             ("`g` int AS (`a` * 3)", "`g` int AS (`a` * 2)", true),
-            ("`g` int AS (`a` * 3)", "`g` int AS ((`A` * 3))", false),
+            ("`g` int AS ((`a` + 1) * 2)", "`g` int AS (`a` + 1 * 2)", true),
+            ("`g` text DEFAULT 'NULL'", "`g` text DEFAULT NULL", true),
+            ("`g` bit(2) DEFAULT b'1'", "`g` bit(2) DEFAULT b'10'", true),
+            (
+                "`g` text COLLATE latin1_bin",
+                "`g` text CHARACTER SET latin1 COLLATE latin1_bin",
+                false,
+            ),
             ("`g` int DEFAULT (`a` + 1)", "`g` int DEFAULT NULL", true),
             ("`g` int CHECK (`g` > 0)", "`g` int CHECK (`g` >= 0)", true),
             ("CHECK (`a` > 0 and `a` < 9)", "CHECK (`a` > 0 or `a` < 9)", true),

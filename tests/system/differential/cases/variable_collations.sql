@@ -42,6 +42,20 @@ SELECT COLLATION(@kept), COLLATION(@out);
 CREATE TRIGGER variables_ci.counting BEFORE INSERT ON variables_ci.word FOR EACH ROW BEGIN DECLARE x VARCHAR(9) DEFAULT 'a'; INSERT INTO seen SELECT 30, COUNT(*) FROM seen WHERE v = NEW.old; INSERT INTO seen VALUES (31, x = 'A'), (32, NEW.ci = NEW.bin), (33, CONCAT(NEW.old, NEW.ci)), (34, NEW.old); END;
 INSERT INTO variables_ci.word VALUES ('q', 5, 'Q', 'é', NULL);
 SELECT id, HEX(v) FROM variables_ci.seen WHERE id >= 30 ORDER BY id;
+-- Records of cursors, JSON variables, and a binary database.
+CREATE DATABASE variables_raw CHARACTER SET binary;
+USE variables_raw;
+CREATE TABLE seen (id INT PRIMARY KEY, v VARBINARY(40)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE item (id INT PRIMARY KEY, code VARCHAR(9) COLLATE utf8mb4_bin, old VARCHAR(9) CHARACTER SET latin1, f FLOAT, b BIT(8), ts TIMESTAMP(3) NULL, e ENUM('z', 'a') CHARACTER SET utf8mb4, z INT(5) ZEROFILL);
+INSERT INTO item VALUES (1, 'a', 'é', 1.5, 65, '2020-01-01 00:00:00.5', 'a', 7);
+CREATE PROCEDURE p(s VARCHAR(9), j JSON) INSERT INTO seen VALUES (1, s = 'A'), (2, j LIKE '%A%'), (3, UPPER(s));
+CALL p('a', '["a"]');
+#! mariadb
+CREATE PROCEDURE looping() FOR r IN (SELECT item.*, CONCAT(code, 'b') AS joined, LEFT(old, 1) AS part FROM item) DO INSERT INTO seen VALUES (10, r.code = 'A'), (11, HEX(r.old)), (12, r.e + 0), (13, CONCAT(r.z)), (14, r.joined = 'AB'), (15, MD5(r.part)); END FOR;
+#! mariadb
+CALL looping();
+SELECT id, HEX(v) FROM variables_raw.seen ORDER BY id;
+DROP DATABASE variables_raw;
 DROP DATABASE variables_bin;
 DROP DATABASE variables_latin1;
 DROP DATABASE variables_ci;

@@ -129,26 +129,6 @@ impl Session {
         Ok(value)
     }
 
-    /// Gives a string the collation of its expression, which the branches of a CASE compare with.
-    async fn with_collation(
-        &mut self,
-        value: TypedValue,
-        expression: &[u8],
-    ) -> Result<TypedValue, ProcedureStepError> {
-        if !value.is_text() {
-            return Ok(value);
-        }
-        // A server does not evaluate the argument. It may lack a table, or a function's body.
-        let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY)"].concat();
-        let name = match self.query_any_shard(&sql).await {
-            Ok(found) => found.rows.concat().pop().flatten(),
-            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => None,
-            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
-        };
-        let name = name.and_then(|it| String::from_utf8(it.to_vec()).ok());
-        Ok(value.collated(name.as_deref()))
-    }
-
     /// Evaluates SQL with as many digits as a variable of this type can take.
     pub(super) async fn evaluate_as(
         &mut self,

@@ -1,0 +1,69 @@
+//! Finds the collations of variables without a declared type: the operand of a CASE, and the fields of
+//! a cursor's record. A result's metadata does not have them.
+
+use super::ProcedureStepError;
+use crate::{error::failure::Failure, session::Session};
+use shardline_backend::TextResult;
+use shardline_model::sql::quote_identifier;
+use shardline_programs::value::TypedValue;
+
+impl Session {
+    /// Gives a string the collation of its expression.
+    pub(super) async fn with_collation(
+        &mut self,
+        value: TypedValue,
+        expression: &[u8],
+    ) -> Result<TypedValue, ProcedureStepError> {
+        if !value.is_text() {
+            return Ok(value);
+        }
+        let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY)"].concat();
+        Ok(value.collated(self.ask_collations(&sql).await?.pop().flatten().as_deref()))
+    }
+
+    /// Returns the collation of each string column of `result`, which is that of `query`.
+    pub(super) async fn column_collations(
+        &mut self,
+        query: &[u8],
+        result: &TextResult,
+    ) -> Result<Vec<Option<String>>, ProcedureStepError> {
+        let (mut collations, mut computed) = (Vec::new(), Vec::new());
+        for (at, column) in result.columns.iter().enumerate() {
+            let first = result.rows.iter().find_map(|row| row[at].as_deref());
+            let catalog = self.exec.catalog();
+            let is_text = TypedValue::of_result(column, first, Some(&catalog)).is_text();
+            let known = TypedValue::column_collation(column, &catalog).filter(|_| is_text);
+            collations.push(known.map(str::to_owned));
+            if is_text && known.is_none() {
+                computed.push((at, quote_identifier(&String::from_utf8_lossy(&column.name))));
+            }
+        }
+        if computed.is_empty() {
+            return Ok(collations);
+        }
+
+        let items = computed.iter().map(|(_, name)| format!("CAST(COLLATION(d.{name}) AS BINARY)"));
+        let head = format!(
+            "SELECT {} FROM (SELECT 1) AS one LEFT JOIN (SELECT * FROM (",
+            Vec::from_iter(items).join(",")
+        );
+        let sql = [head.as_bytes(), query, b"\n) AS q LIMIT 0) AS d ON TRUE"].concat();
+        for ((at, _), name) in computed.into_iter().zip(self.ask_collations(&sql).await?) {
+            collations[at] = name;
+        }
+        Ok(collations)
+    }
+
+    /// Runs a query that reads no rows. It is empty if the server lacks a table, or a function.
+    async fn ask_collations(
+        &mut self,
+        sql: &[u8],
+    ) -> Result<Vec<Option<String>>, ProcedureStepError> {
+        let row = match self.query_any_shard(sql).await {
+            Ok(found) => found.rows.concat(),
+            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => Vec::new(),
+            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
+        };
+        Ok(row.into_iter().map(|name| String::from_utf8(name?.to_vec()).ok()).collect())
+    }
+}
