@@ -13,8 +13,8 @@ pub(crate) mod shadowed;
 mod tests;
 mod write_through;
 
-pub use definition::of_create;
 pub(crate) use definition::select;
+pub use definition::{of_create, with_plain_strings};
 pub(crate) use references::{references, references_by_words};
 
 use crate::{
@@ -143,7 +143,7 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
     }
     let inner = InlineContext { database: None, mode: SqlMode::default(), ..*reading };
     let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
-    let select = written.unwrap_or_else(|| select.into_bytes());
+    let select = with_plain_strings(&written.unwrap_or_else(|| select.into_bytes()), reading.mode);
     match view.definer.as_ref().and_then(Definer::runs_as) {
         // MariaDB runs the view with that role, and with no user.
         Some(role)

@@ -60,7 +60,7 @@ impl Dialect {
     }
 }
 
-/// Returns the character sets of types and conversions that have no collation, within at least
+/// Returns the character sets of types, conversions and strings that have no collation, within at least
 /// `depth_min` parentheses.
 fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
@@ -76,8 +76,17 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
         let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
         let is_collated =
             is_any(at + 1, &["COLLATE", "BINARY"]) || (is_closed && is_any(at + 2, &["COLLATE"]));
-        if is_charset && !is_collated && depth >= depth_min {
-            let name = String::from_utf8_lossy(tokens.text(at)).to_lowercase();
+        // MySQL prints an introducer for every string in a table's expressions.
+        let introduced = match tokens.kind(at) {
+            Some(TokenKind::Introducer) if depth_min == 0 && !is_any(at + 2, &["COLLATE"]) => {
+                &tokens.text(at)[1..]
+            }
+            Some(TokenKind::NationalString) if !is_any(at + 1, &["COLLATE"]) => b"utf8",
+            _ => b"",
+        };
+        if (is_charset && !is_collated && depth >= depth_min) || !introduced.is_empty() {
+            let name = if introduced.is_empty() { tokens.text(at) } else { introduced };
+            let name = String::from_utf8_lossy(name).to_lowercase();
             let name = name.trim_matches(['`', '\'', '"']);
             let name = if name == "utf8" { "utf8mb3" } else { name };
             found.extend(CHARSETS.into_iter().find(|it| *it == name));
@@ -98,6 +107,10 @@ mod tests {
         assert_eq!(found("CREATE TABLE t (g INT AS (convert(l using utf16) = s))", 2), ["utf16"]);
         assert!(
             found("CREATE TABLE t (s TEXT CHARSET utf8mb4) DEFAULT CHARSET=utf8mb4", 2).is_empty()
+        );
+        assert_eq!(
+            found("SELECT _utf8mb4'a' = N'a', _utf16'a' COLLATE utf16_bin", 0),
+            ["utf8mb4", "utf8mb3"]
         );
         assert!(found("SELECT CONVERT(l USING utf8mb4) COLLATE utf8mb4_bin", 0).is_empty());
         assert!(found("DECLARE a TEXT CHARSET utf8mb4 BINARY; SET utf8mb4 = 1", 0).is_empty());

@@ -49,6 +49,26 @@ pub(crate) fn select(definition: &str) -> String {
     definition.get(..bytes).unwrap_or(definition).trim_end().to_owned()
 }
 
+/// Writes the strings that had no introducer without one, where `mode` allows. They then have the same
+/// collation as the ASCII strings that they are compared or combined with.
+pub fn with_plain_strings(definition: &[u8], mode: SqlMode) -> Vec<u8> {
+    let tokens = Lexer::tokenize(definition, SqlMode::default()).ok().filter(|_| mode.utf8);
+    let Some(tokens) = tokens else { return definition.to_vec() };
+    let edit = |at: usize| {
+        let digits = tokens.text(at).strip_prefix(b"x'")?.strip_suffix(b"'")?;
+        let is_ours = tokens.kind(at - 1) == Some(TokenKind::Introducer)
+            && tokens.text(at - 1) == b"_utf8mb4";
+        let value = String::from_utf8(HEXLOWER.decode(digits).ok()?).ok()?;
+        // The session may use utf8mb3, or other escapes.
+        let is_portable = value.chars().all(|it| it.len_utf8() < 4 && it != '\\' && it != '\0');
+        let mut text = Vec::new();
+        write_string(value.as_bytes(), true, &mut text);
+        let range = tokens[at - 1].span.range().start..tokens[at].span.range().end;
+        (is_ours && is_portable && !value.is_ascii()).then_some((range, text))
+    };
+    shardline_syntax::ddl::splice(definition, Vec::from_iter((1..tokens.len()).filter_map(edit)))
+}
+
 /// Returns where `WITH [CASCADED | LOCAL] CHECK OPTION` starts (or the end) and whether it exists.
 fn find_check_option(tokens: &Tokens<'_>) -> (usize, bool) {
     let count = tokens.len();
@@ -94,8 +114,8 @@ fn render_mode_independent(tokens: &Tokens<'_>, from: usize, to: usize) -> Optio
                 hexadecimal(&value, &mut text);
             }
             Some(b"_utf8mb4" | b"_utf8mb3" | b"_utf8" | b"_binary") => {
-                text.push(b' ');
-                hexadecimal(&value, &mut text);
+                // The capital tells [`with_plain_strings`] that the view has this introducer.
+                text.extend(format!(" X'{}'", HEXLOWER.encode(&value)).into_bytes());
             }
             // It is unknown how the server converted this text.
             Some(_) if !bytes.is_ascii() => return None,

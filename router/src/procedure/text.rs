@@ -279,15 +279,20 @@ impl VariableFinder<'_> {
         self.bare.extend(exprs.into_iter().filter_map(place).map(|piece| (piece, true)));
     }
 
-    fn compare<'e>(&mut self, values: impl IntoIterator<Item = &'e Expr>, other: &Expr) {
-        let column = match other {
-            Expr::Identifier(name) if (self.names)(&name.value).is_none() => Some(name),
-            Expr::CompoundIdentifier(parts) => parts.last(),
+    fn column_name(&self, expr: &Expr) -> Option<String> {
+        match expr {
+            Expr::Identifier(name) if (self.names)(&name.value).is_none() => {
+                Some(name.value.clone())
+            }
+            Expr::CompoundIdentifier(parts) => parts.last().map(|it| it.value.clone()),
             _ => None,
-        };
+        }
+    }
+
+    fn compare<'e>(&mut self, values: impl IntoIterator<Item = &'e Expr>, other: &Expr) {
         for piece in values.into_iter().filter_map(place) {
             self.bare.insert((piece, true));
-            self.compared.insert(piece, column.map(|it| it.value.clone()));
+            self.compared.insert(piece, self.column_name(other));
         }
     }
 
@@ -448,6 +453,10 @@ impl Visitor for VariableFinder<'_> {
                     self.compare([&**left], right);
                     self.compare([&**right], left);
                 }
+            }
+            Expr::Like { expr, pattern, .. } => {
+                let column = self.column_name(expr);
+                self.compared.extend(place(pattern).map(|piece| (piece, column)));
             }
             Expr::InList { expr, list, .. } => self.compare(list, expr),
             Expr::Between { expr, low, high, .. } => self.compare([&**low, &**high], expr),

@@ -102,6 +102,9 @@ impl<'a> Strings<'a> {
                 None if self.need_collations => self.collated(variable, &collation, false),
                 None => plain().bare(),
             },
+            _ if self.prevails(variable, &collation) == Some(true) => {
+                self.collated(variable, &collation, true)
+            }
             _ if self.need_collations => self.collated(variable, &collation, self.may_be_explicit),
             _ => quoted(&self.frame.values[variable]).unwrap_or_else(|| plain().bare()),
         };

@@ -55,6 +55,27 @@ CREATE PROCEDURE looping() FOR r IN (SELECT item.*, CONCAT(code, 'b') AS joined,
 #! mariadb
 CALL looping();
 SELECT id, HEX(v) FROM variables_raw.seen ORDER BY id;
+#! mariadb
+CREATE TRIGGER anchored BEFORE UPDATE ON item FOR EACH ROW BEGIN DECLARE v TYPE OF item.e DEFAULT 'a'; INSERT INTO seen VALUES (20, v + 0); END;
+UPDATE item SET z = 8;
+SELECT id, HEX(v) FROM variables_raw.seen WHERE id = 20;
+
+-- All strings of a view have one collation.
+SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci;
+CREATE DATABASE variables_unicode COLLATE utf8mb4_unicode_ci;
+USE variables_unicode;
+CREATE TABLE entry (id INT PRIMARY KEY, s VARCHAR(9) COLLATE latin1_general_cs) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO entry VALUES (1, 'a'), (2, 'A'), (3, 'b');
+CREATE VIEW kinds AS SELECT id, CASE WHEN id = 1 THEN 'Débit' ELSE 'Credit' END AS k, 'ß' = 'ss' AS same FROM entry;
+CREATE VIEW names AS SELECT 'Débit' AS k UNION SELECT 'Credit';
+SELECT id, same, COLLATION(k) FROM variables_unicode.kinds ORDER BY id;
+SELECT id, same, COLLATION(k) FROM variables_unicode.kinds WHERE id = 2;
+SELECT COUNT(*) FROM variables_unicode.names;
+SET NAMES utf8mb4 COLLATE utf8mb4_general_ci;
+CREATE PROCEDURE matching(v VARCHAR(9), OUT n INT) SELECT COUNT(*) INTO n FROM entry WHERE s LIKE v;
+CALL matching('a', @n);
+SELECT @n;
+DROP DATABASE variables_unicode;
 DROP DATABASE variables_raw;
 DROP DATABASE variables_bin;
 DROP DATABASE variables_latin1;

@@ -84,6 +84,8 @@ pub(super) async fn prepare_create_view(
         Some(select) => create_sql(view, None, select),
         None => drop_sql(view),
     };
+    let select = expand::with_plain_strings(select.as_bytes(), session.exec.mode);
+    let select = String::from_utf8_lossy(&select);
     let wanted = SchemaChangeSpec {
         back: Some(back),
         told: ApplyDetection::Again(Vec::new()),

@@ -77,9 +77,10 @@ impl ProcedureDefinition {
             SqlError::not_supported(error.to_string(), "recreate it with a different sql_mode")
         })?;
         let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
+        let text = shardline_router::procedure::with_declared_types(text, mode, database, &catalog);
         let database = catalog.databases.get(database);
         Ok(Self {
-            procedure: exec.shared.programs.of(Routine::Procedure, text, mode)?,
+            procedure: exec.shared.programs.of(Routine::Procedure, &text, mode)?,
             sql_mode: sql_mode.to_owned(),
             mode,
             collation: collation.to_owned(),
