@@ -332,6 +332,7 @@ impl Link {
                 if names.iter().all(|it| checkpoint.is_copied(it, at)) => {}
             Effect::Replay(names) if !names.iter().any(|it| checkpoint.overlaps_copy(it, at)) => {
                 checkpoint.has_stale_list = true;
+                checkpoint.is_suspect |= query.is_some_and(statement::needs_verification);
                 if !self.replay(query, &names, tracker).await? {
                     return self.copy_anew(&names, tracker).await;
                 }

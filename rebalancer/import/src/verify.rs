@@ -28,6 +28,7 @@ use shardline_replicate::{
         virtual_index::{REMEDY, find_local_index},
     },
 };
+use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeSet, slice};
 
 /// With more differing rows than this in one chunk, none is locked, and a repair copies the table.
@@ -269,9 +270,11 @@ impl Link {
         // The families differ in which checks they add and enforce.
         let has_same_family = self.origin.family() == self.target.family();
         let are_alike = |one: &str, other: &str| self.dialect.are_alike(one, other);
+        let is_to_cluster = self.target.side == shardline_model::import::Side::Cluster;
         let has_same_version = !self.has_other_version();
         let differs_in_family = |wanted: &str, found: &str| {
             differing_expression(wanted, found, has_same_version).is_some()
+                || (is_to_cluster && lacks_index(wanted, found))
                 || (has_same_version && !has_same_default_collation(wanted, found))
         };
         Ok(match (wanted, self.target.visible_schema(name).await?) {
@@ -423,6 +426,12 @@ impl Link {
         }
         Ok(differences)
     }
+}
+
+/// Statements name indexes, in hints and in ALTER TABLE.
+fn lacks_index(wanted: &str, found: &str) -> bool {
+    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
+    wanted.iter().any(|key| found.iter().all(|it| (&it.name, &it.parts) != (&key.name, &key.parts)))
 }
 
 fn condition(shape: &Shape, key: &Key) -> String {

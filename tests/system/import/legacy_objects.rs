@@ -63,6 +63,14 @@ mod slow {
         let checked = "ALTER DEFINER = owner VIEW shop.v AS SELECT id FROM shop.t WHERE id > 5 WITH CHECK OPTION";
         source.run(&["SET sql_log_bin = 0", checked]).await?;
 
+        let keys = [
+            "CREATE TABLE shop.c (id INT PRIMARY KEY, v INT, CONSTRAINT f1 FOREIGN KEY (v) REFERENCES t (id))",
+            "ALTER TABLE shop.c DROP FOREIGN KEY f1, ADD CONSTRAINT f2 FOREIGN KEY (v) REFERENCES t (id)",
+        ];
+        source.run(&keys[..1]).await?;
+        import.ends_with(0, "verify 1").await?;
+        source.run(&keys[1..]).await?;
+
         let rounding = if source.is_mysql { "TRUNCATE" } else { "ROUND" };
         let mode = format!("SET sql_mode = 'TIME_{rounding}_FRACTIONAL'");
         source.run(&[&mode, "ALTER TABLE shop.t ADD at TIME DEFAULT '10:00:00.7'"]).await?;
@@ -74,6 +82,10 @@ mod slow {
         ensure!(row == [["3", "2020-01-02", time]], "{row:?}");
         let view = sql::rows(&mut client, "SHOW CREATE VIEW shop.v").await?.concat().concat();
         ensure!(view.contains("CHECK OPTION"), "{view}");
+        let indexes = "SELECT index_name FROM information_schema.statistics WHERE table_schema = 'shop' \
+                       AND table_name = 'c' AND column_name = 'v'";
+        let wanted = sql::rows(&mut source.server.connect().await?, indexes).await?;
+        ensure!(sql::rows(&mut client, indexes).await? == wanted, "{wanted:?}");
         Ok(())
     }
 

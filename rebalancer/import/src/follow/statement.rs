@@ -66,6 +66,22 @@ pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_versio
     alter.specs.iter().any(converts) || (has_other_version && !is_portable(&alter, &query.sql))
 }
 
+/// Whether the target's definition may differ after the statement, which only a comparison shows. A server
+/// replaces an index that it has made for a foreign key, and a session may choose a default collation.
+pub(super) fn needs_verification(query: &Query) -> bool {
+    let Some(Subject::Alter { alter, .. }) = LoggedStatement::read(query).map(|it| it.subject)
+    else {
+        return false;
+    };
+    let lacks_collation = |column: &Column| {
+        let has =
+            |is_it: fn(&AttributeKind) -> bool| column.attributes.iter().any(|it| is_it(&it.kind));
+        has(|it| matches!(it, AttributeKind::Charset(_)))
+            && !has(|it| matches!(it, AttributeKind::Collate(_)))
+    };
+    alter.elements().any(|it| it.is_foreign_key() || it.column().is_some_and(lacks_collation))
+}
+
 /// Versions differ in executable comments, constraints, expressions and default collations.
 fn is_portable(alter: &AlterTable, sql: &[u8]) -> bool {
     let text = String::from_utf8_lossy(sql).to_uppercase();
