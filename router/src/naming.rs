@@ -1,7 +1,7 @@
 //! Preserves result column names: a rewritten select item gets its original text as an alias.
 
 use crate::{
-    lexer::SqlMode,
+    lexer::{SqlMode, push_space},
     parse::{self, Pieces, piece_of},
     planner::shape,
     template::alias,
@@ -31,7 +31,9 @@ pub fn replace_keeping_names(
     edits.sort_by_key(|(place, _)| (place.start, place.end));
     let (mut text, mut copied) = (Vec::with_capacity(sql.len()), 0);
     for (place, other) in edits {
-        text.extend([&sql[copied..place.start], b" ", &other, b" "].concat());
+        text.extend_from_slice(&sql[copied..place.start]);
+        push_space(&mut text);
+        text.extend([&other[..], b" "].concat());
         copied = place.end;
     }
     text.extend_from_slice(&sql[copied..]);

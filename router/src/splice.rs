@@ -2,7 +2,7 @@
 //! piece by piece, so a comment is never split and adjacent pieces stay adjacent.
 
 use crate::{
-    lexer::{SqlMode, TokenKind},
+    lexer::{SqlMode, TokenKind, push_space},
     parse::Pieces,
 };
 use data_encoding::{HEXLOWER, HEXUPPER};
@@ -141,7 +141,7 @@ impl<'a> Splicer<'a> {
 
 fn space(text: &mut Vec<u8>) {
     if text.last().is_some_and(|last| *last != b' ') {
-        text.push(b' ');
+        push_space(text);
     }
 }
 

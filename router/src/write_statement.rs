@@ -213,7 +213,7 @@ fn text(pieces: &Pieces<'_>, range: Range<usize>) -> Sql {
     let mut sql = Vec::new();
     for at in range.clone() {
         if at > range.start && pieces.end_of(at) < pieces.start_of(at) {
-            sql.push(b' ');
+            crate::lexer::push_space(&mut sql);
         }
         sql.extend_from_slice(pieces.text(at));
     }

@@ -9,7 +9,10 @@ use crate::value::{DataType, Storage, TypedValue, Value};
 use shardline_backend::TextResult;
 use shardline_error::SqlError;
 use shardline_model::catalog::Catalog;
-use shardline_router::procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm};
+use shardline_router::{
+    lexer::push_space,
+    procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm},
+};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -179,7 +182,8 @@ impl Frame {
                 (ValueForm::Sorted, _) => format!("(SELECT {})", value.typed()),
             });
             // Spaces separate the value from adjacent tokens.
-            sql.extend([" ", &text, " "].concat().bytes());
+            push_space(&mut sql);
+            sql.extend([&text, " "].concat().bytes());
         }
         sql
     }

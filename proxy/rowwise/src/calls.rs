@@ -92,7 +92,9 @@ impl Template {
     pub fn fill(&self, slots: &[String]) -> Sql {
         let (mut sql, mut copied) = (Vec::new(), 0);
         for (place, value) in self.edits(slots) {
-            sql.extend([&self.text[copied..place.start], b" ", &value, b" "].concat());
+            sql.extend_from_slice(&self.text[copied..place.start]);
+            shardline_router::lexer::push_space(&mut sql);
+            sql.extend([&value[..], b" "].concat());
             copied = place.end;
         }
         [&sql, &self.text[copied..]].concat()

@@ -52,6 +52,9 @@ pub(crate) fn substitute(
             (new, tokens.get(at), tokens.get(at + count - 1))
         {
             text.extend_from_slice(&sql[copied..first.span.range().start]);
+            if new.first().is_some_and(u8::is_ascii_whitespace) {
+                shardline_router::lexer::push_space(&mut text);
+            }
             text.extend(new);
             copied = last.span.range().end;
         }

@@ -55,6 +55,15 @@ pub enum LexError {
     TooLong,
 }
 
+/// Appends a space to SQL that ends between two tokens. After two minus signs, as in `a--b`, a space would
+/// begin a comment, so those are separated first.
+pub fn push_space(sql: &mut Vec<u8>) {
+    if sql.ends_with(b"--") {
+        sql.insert(sql.len() - 1, b' ');
+    }
+    sql.push(b' ');
+}
+
 /// The tokenizer's entry points.
 #[derive(Clone, Copy, Debug)]
 pub struct Lexer;

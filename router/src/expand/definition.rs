@@ -90,7 +90,7 @@ fn render_mode_independent(tokens: &Tokens<'_>, from: usize, to: usize) -> Optio
         let before = index.checked_sub(1).filter(|before| *before >= from);
         let bytes = token.span.of(tokens.sql);
         if before.is_some() && !tokens.is_adjacent(index) {
-            text.push(b' ');
+            crate::lexer::push_space(&mut text);
         }
         let simple = bytes.is_ascii() && !bytes.contains(&b'\\');
         if token.kind != TokenKind::String || simple {

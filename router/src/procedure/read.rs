@@ -320,9 +320,9 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
     }
 
     fn sql(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {
-        text::statement(&self.with_fields(sql), self.cursor.tokens.mode, &|name| {
-            self.variable(name)
-        })
+        let declared = |at: usize| self.procedure.variables[at].kind != VariableType::Any;
+        let names = |name: &str| self.variable(name);
+        text::statement(&self.with_fields(sql), self.cursor.tokens.mode, &names, &declared)
     }
 
     fn query(&self, sql: &[u8]) -> Result<SqlTemplate, Refusal> {

@@ -3,7 +3,7 @@
 
 use super::{Destination, IntegerExpr, context};
 use crate::{
-    lexer::{SqlMode, TokenKind},
+    lexer::{SqlMode, TokenKind, push_space},
     parse::{self, Pieces, piece_of},
     plan::Refusal,
     planner::shape,
@@ -142,13 +142,14 @@ pub(super) fn expression(
     Ok(SqlTemplate { simple, ..text })
 }
 
-/// Finds the variables in a statement.
+/// Finds the variables in a statement. A result can show the type of those that are `declared` with one.
 pub(super) fn statement(
     sql: &[u8],
     mode: SqlMode,
     names: &Names<'_>,
+    declared: &dyn Fn(usize) -> bool,
 ) -> Result<SqlTemplate, Refusal> {
-    with_places(&Pieces::of(sql, mode)?, names, AliasScope::All)
+    with_places(&Pieces::of(sql, mode)?, names, AliasScope::All { declared })
 }
 
 /// Finds the variables in a query whose rows are not sent to the client.
@@ -157,9 +158,11 @@ pub(super) fn query(sql: &[u8], mode: SqlMode, names: &Names<'_>) -> Result<SqlT
 }
 
 /// Which select items get an alias to keep their name when a variable is substituted.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum AliasScope {
-    All,
+#[derive(Clone, Copy)]
+enum AliasScope<'a> {
+    All {
+        declared: &'a dyn Fn(usize) -> bool,
+    },
     /// Only those of subqueries.
     Inside,
 }
@@ -167,7 +170,7 @@ enum AliasScope {
 fn with_places(
     pieces: &Pieces<'_>,
     names: &Names<'_>,
-    which: AliasScope,
+    which: AliasScope<'_>,
 ) -> Result<SqlTemplate, Refusal> {
     let named = |index: usize| {
         let around = [index.wrapping_sub(1), index + 1];
@@ -210,17 +213,21 @@ fn with_places(
         finder.found.extend(variable.map(|it| (at, (it, ValueForm::Typed))));
     }
     let aliases = match which {
-        AliasScope::All => finder.aliases(&parsed.statement, pieces),
+        AliasScope::All { .. } => finder.aliases(&parsed.statement, pieces),
         // Skip the expression itself, which directly follows SELECT.
         AliasScope::Inside => {
             finder.items.iter().filter(|at| **at > 1).map(|at| *at..*at + 1).collect()
         }
     };
-    if which == AliasScope::All && matches!(&*parsed.statement, Statement::Query(_)) {
+    if let AliasScope::All { declared } = which
+        && matches!(&*parsed.statement, Statement::Query(_))
+    {
         let shown = shape::of(pieces).map_or_else(Vec::new, |shape| shape.items);
         let shown = shown.into_iter().flatten().chain(finder.items.iter().copied());
         for piece in shown.collect::<Vec<_>>() {
-            if let Some((_, form @ ValueForm::Typed)) = finder.found.get_mut(&piece) {
+            if let Some((variable, form @ ValueForm::Typed)) = finder.found.get_mut(&piece)
+                && declared(*variable)
+            {
                 *form = ValueForm::Shown;
             }
         }
@@ -250,8 +257,8 @@ struct VariableFinder<'a> {
 /// The call that replaces `->` or `->>` after the variable at `index`, since they accept no literal.
 fn extraction(pieces: &Pieces<'_>, index: usize) -> Option<(&'static str, &'static str)> {
     match (pieces.kind(index + 1)?, pieces.kind(index + 2)?) {
-        (TokenKind::Arrow, TokenKind::String) => Some((" JSON_EXTRACT(", ")")),
-        (TokenKind::LongArrow, TokenKind::String) => Some((" JSON_UNQUOTE(JSON_EXTRACT(", "))")),
+        (TokenKind::Arrow, TokenKind::String) => Some(("JSON_EXTRACT(", ")")),
+        (TokenKind::LongArrow, TokenKind::String) => Some(("JSON_UNQUOTE(JSON_EXTRACT(", "))")),
         _ => None,
     }
 }
@@ -360,7 +367,10 @@ impl VariableFinder<'_> {
             sql.extend_from_slice(pieces.sql.get(copied..start).unwrap_or_default());
             copied = pieces.end_of(replaced.end);
             let extraction = extraction(pieces, index);
-            sql.extend(extraction.iter().flat_map(|(before, _)| before.bytes()));
+            if let Some((before, _)) = extraction {
+                push_space(&mut sql);
+                sql.extend(before.bytes());
+            }
             parts.push(Part::Sql(std::mem::take(&mut sql)));
             parts.push(Part::Value(*variable, form));
             if let Some((_, after)) = extraction {

@@ -300,7 +300,7 @@ fn expression_source(cursor: &Cursor<'_, '_>, first: usize) -> Vec<u8> {
     let mut text = Vec::new();
     for index in first..cursor.index {
         if index > first && !cursor.tokens.is_adjacent(index) {
-            text.push(b' ');
+            crate::lexer::push_space(&mut text);
         }
         text.extend_from_slice(cursor.tokens.text(index));
     }

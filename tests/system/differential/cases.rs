@@ -35,6 +35,7 @@ const FILES: &[(&str, &str)] = &[
     ("defaults", include_str!("cases/defaults.sql")),
     ("exact_defaults", include_str!("cases/exact_defaults.sql")),
     ("variable_collations", include_str!("cases/variable_collations.sql")),
+    ("minus_signs", include_str!("cases/minus_signs.sql")),
     ("mysql", include_str!("cases/mysql.sql")),
     ("unions", include_str!("cases/unions.sql")),
     ("moments", include_str!("cases/moments.sql")),

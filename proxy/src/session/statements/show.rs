@@ -437,7 +437,7 @@ pub(crate) fn explain_statement(
         all.lines.push(format!("first {}", String::from_utf8_lossy(inner)));
         all.add(explain_statement(router, inner, view, catalog, session)?);
         text.extend_from_slice(&sql[copied..place.start]);
-        text.extend_from_slice(b" (0) ");
+        text.extend_from_slice(b"(0) ");
         copied = place.end;
     }
     text.extend_from_slice(&sql[copied..]);

@@ -51,7 +51,7 @@ INSERT INTO item VALUES (1, 'a', 'é', 1.5, 65, '2020-01-01 00:00:00.5', 'a', 7)
 CREATE PROCEDURE p(s VARCHAR(9), j JSON) INSERT INTO seen VALUES (1, s = 'A'), (2, j LIKE '%A%'), (3, UPPER(s));
 CALL p('a', '["a"]');
 #! mariadb
-CREATE PROCEDURE looping() FOR r IN (SELECT item.*, CONCAT(code, 'b') AS joined, LEFT(old, 1) AS part FROM item) DO INSERT INTO seen VALUES (10, r.code = 'A'), (11, HEX(r.old)), (12, r.e + 0), (13, CONCAT(r.z)), (14, r.joined = 'AB'), (15, MD5(r.part)); END FOR;
+CREATE PROCEDURE looping() FOR r IN (SELECT item.*, CONCAT(code, 'b') AS joined, LEFT(old, 1) AS part FROM item) DO INSERT INTO seen VALUES (10, r.code = 'A'), (11, HEX(r.old)), (12, r.e + 0), (13, CONCAT(r.z)), (14, r.joined = 'AB'), (15, MD5(r.part)); SELECT r.e + 0 = 2 AS e, HEX(r.old) = 'E9' AS old, CONCAT(r.z) = '00007' AS z; END FOR;
 #! mariadb
 CALL looping();
 SELECT id, HEX(v) FROM variables_raw.seen ORDER BY id;

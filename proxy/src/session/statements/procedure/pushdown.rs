@@ -22,7 +22,7 @@ use shardline_txn_driver::ticket::Ticket;
 /// Maximum number of statements and expressions; each is planned for every call.
 const STATEMENTS_MAX: usize = 256;
 /// Stands for a variable whose value is unknown. No route can be derived from it.
-const UNKNOWN: &[u8] = b" ABS(0) ";
+const UNKNOWN: &[u8] = b"/**/ABS(0) ";
 
 /// A body that one shard can run.
 pub(super) struct Pushdown {

@@ -1,0 +1,48 @@
+-- Two minus signs begin a comment if a space follows. No value that the proxy writes may make one.
+#! loosely
+#! origins
+CREATE TABLE mm (id INT AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL, u INT, n INT DEFAULT 4, UNIQUE (u)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE mm_log (id INT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO mm VALUES (1, 1, 1, 100), (2, 2, 2, 100), (3, 3, 3, 100), (4, 4, 4, 100);
+SET @x = 3;
+SET @y = 5--@x;
+SELECT @y, 5--@x, 5--3, 5---3, 5--(-3), 0--'2';
+SELECT id, n--k, n--@x, n--(SELECT MAX(k) FROM mm) AS most, n--@@auto_increment_offset FROM mm WHERE id > 0--1 ORDER BY 0--k;
+SELECT 1--SUM(k), 1--AVG(k), 1--COUNT(DISTINCT k), 1--MAX(n) FROM mm HAVING 1--COUNT(*) > 2;
+SELECT k, 1--SUM(n), 1--ROW_NUMBER() OVER (ORDER BY k) FROM mm GROUP BY k ORDER BY 1--SUM(k);
+SELECT a.id, a.n--b.k FROM mm a JOIN mm b ON a.k = 0--b.u ORDER BY a.id;
+SELECT id, 1--(NOW() IS NULL), 1--LENGTH(DATABASE() IS NULL), 1--UNIX_TIMESTAMP() > 5, 1--CONNECTION_ID() > 1, 1--RAND() >= 1 FROM mm ORDER BY id;
+DO LAST_INSERT_ID(7);
+UPDATE mm SET n = n--LAST_INSERT_ID() WHERE k = 1;
+UPDATE mm SET n = n--ROW_COUNT() WHERE k = 2;
+SELECT id FROM mm ORDER BY id;
+UPDATE mm SET n = n--FOUND_ROWS() WHERE k = 3;
+UPDATE mm SET u = 10--u, n = n--DEFAULT(n) WHERE k = 4;
+UPDATE mm SET id = 10--id WHERE k = 4;
+INSERT INTO mm VALUES (0--1, 0--1, NULL, 2) ON DUPLICATE KEY UPDATE n = n--VALUES(n), k = 0--k;
+INSERT INTO mm (id, k, n) SELECT 20--id, 0--k, 0--n FROM mm WHERE k = 1;
+SELECT * FROM mm ORDER BY id;
+CREATE VIEW mm_view AS SELECT id, k, n AS amount, n--k AS total, -(-k) AS same FROM mm;
+UPDATE mm_view SET amount = 1--amount WHERE 0--k = 2;
+SELECT id, 1--total, same FROM mm_view ORDER BY id;
+PREPARE minus FROM 'UPDATE mm SET n = 0--? WHERE id = 3';
+EXECUTE minus USING @x;
+DEALLOCATE PREPARE minus;
+CREATE FUNCTION mm_read(v INT) RETURNS INT READS SQL DATA RETURN (SELECT 1--SUM(k) FROM mm WHERE k < 0--v);
+CREATE FUNCTION mm_write(v INT) RETURNS INT DETERMINISTIC MODIFIES SQL DATA BEGIN REPLACE INTO mm_log VALUES (0--v, 1--v); RETURN 1--v; END;
+SELECT 1--mm_read(3), 2--mm_write(50), 9;
+SELECT id, 1--mm_read(k) FROM mm WHERE id < 3 ORDER BY id;
+UPDATE mm SET n = 0--mm_write(51) WHERE id = 2;
+CREATE PROCEDURE mm_add(x INT) BEGIN DECLARE y INT; SET y = 5--x; SET y = y--(SELECT MAX(k) FROM mm); UPDATE mm SET n = 0--y WHERE k = 1; INSERT INTO mm_log VALUES (60, y--x); END;
+CALL mm_add(1--2);
+SELECT * FROM mm ORDER BY id;
+CREATE TRIGGER mm_in BEFORE UPDATE ON mm FOR EACH ROW BEGIN SET NEW.n = NEW.n--OLD.k; REPLACE INTO mm_log VALUES (100--NEW.id, 0--NEW.n); END;
+UPDATE mm SET n = n--k, u = 100--u WHERE k < 0--3;
+INSERT INTO mm VALUES (2, 2, NULL, 5) ON DUPLICATE KEY UPDATE n = n--VALUES(n);
+SELECT * FROM mm ORDER BY id;
+SELECT * FROM mm_log ORDER BY id;
+DROP PROCEDURE mm_add;
+DROP FUNCTION mm_read;
+DROP FUNCTION mm_write;
+DROP VIEW mm_view;
+DROP TABLE mm, mm_log;
