@@ -156,14 +156,17 @@ impl Link {
         counters.carry(&mut self, None, tracker).await?;
         loop {
             if !self.close_in(tracker, LAG_MAX, deadline).await? {
-                let limit = match next_event {
-                    Some(due) if due == deadline => "before the next event was due".to_owned(),
-                    _ => format!("within {} s", SWITCH_MAX.as_secs()),
-                };
-                return Err(ImportError::Blocked(format!(
-                    "{limit}, there was no moment at which the copy was current and all \
-                     transactions ended in time; check SHOW PROCESSLIST, and retry"
-                )));
+                return Err(ImportError::Blocked(if next_event == Some(deadline) {
+                    "the transactions did not end before the next event was due; check SHOW \
+                     PROCESSLIST, and retry"
+                        .to_owned()
+                } else {
+                    format!(
+                        "within {} s, there was no moment at which the copy was current and all \
+                         transactions ended in time; check SHOW PROCESSLIST, and retry",
+                        SWITCH_MAX.as_secs()
+                    )
+                }));
             }
             let triggers =
                 if is_cutover { Vec::new() } else { self.triggers_for_source(tracker).await? };

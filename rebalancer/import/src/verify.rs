@@ -274,7 +274,8 @@ impl Link {
         let has_same_version = !self.has_other_version();
         let differs_in_family = |wanted: &str, found: &str| {
             differing_expression(wanted, found, has_same_version).is_some()
-                || (is_to_cluster && lacks_index(wanted, found))
+                || (is_to_cluster
+                    && (lacks_index(wanted, found) || storage(wanted) != storage(found)))
                 || (has_same_version && !has_same_default_collation(wanted, found))
         };
         Ok(match (wanted, self.target.visible_schema(name).await?) {
@@ -426,6 +427,12 @@ impl Link {
         }
         Ok(differences)
     }
+}
+
+/// A table's engine, and whether it is partitioned.
+fn storage(create: &str) -> (Option<String>, bool) {
+    let table = ShownTable::parse(create);
+    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned)
 }
 
 /// Statements name indexes, in hints and in ALTER TABLE.

@@ -49,6 +49,8 @@ mod slow {
             "MODIFY fee INT AS (id * 3)",
             "DROP CONSTRAINT c, ADD CONSTRAINT e CHECK (id >= 0)",
             "DEFAULT COLLATE utf8mb4_unicode_ci",
+            "PARTITION BY HASH (id)",
+            "REMOVE PARTITIONING",
         ] {
             source.run(&["SET sql_log_bin = 0", &format!("ALTER TABLE shop.t {change}")]).await?;
             let refusal = import.ends_with(1, cutover).await.context(change)?;

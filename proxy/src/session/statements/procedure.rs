@@ -6,6 +6,7 @@ mod calls;
 mod collations;
 pub(crate) mod context;
 pub(crate) mod convert;
+mod cursors;
 pub(crate) mod details;
 mod inline;
 pub(crate) mod inner;
@@ -196,46 +197,13 @@ impl Session {
             Instruction::Leave => frame.leave(1),
             Instruction::Handled => frame.finish_handler(),
             Instruction::Open(cursor) => {
-                if frame.cursors.contains_key(cursor) {
-                    return Err(
-                        SqlError::of_program(1325, b"24000", "Cursor is already open").into()
-                    );
-                }
-                let query = frame.procedure.cursors.get(*cursor).cloned().unwrap_or_default();
-                let query = frame.written(&query, &self.exec.catalog());
-                let rows = self.cursor_rows(&query).await?;
-                let fills_record = |it: &Instruction| matches!(it, Instruction::FetchFields { cursor: own, .. } if own == cursor);
-                if frame.procedure.code.iter().any(fills_record) {
-                    let collations = Box::pin(self.column_collations(&query, &rows)).await?;
-                    frame.field_collations.insert(*cursor, collations);
-                }
-                frame.cursors.insert(*cursor, rows);
+                return Box::pin(self.open_program_cursor(frame, *cursor)).await;
             }
             Instruction::Fetch { cursor, into } => {
                 return self.fetch(frame, *cursor, into.iter().copied().map(Some).collect()).await;
             }
             Instruction::FetchFields { cursor, into, end } => {
-                let rows = frame.cursors.get(cursor);
-                if let (Some(end), true) = (end, rows.is_some_and(|it| it.rows.is_empty())) {
-                    frame.at = *end;
-                    return Ok(());
-                }
-                let columns = rows.map(|it| it.columns.as_slice()).unwrap_or_default();
-                let is_it = |column: &ColumnDefinition, field: &str| {
-                    column.name.eq_ignore_ascii_case(field.as_bytes())
-                };
-                if let Some((field, _)) = into
-                    .iter()
-                    .find(|it| rows.is_some() && !columns.iter().any(|column| is_it(column, &it.0)))
-                {
-                    let text = format!("Row variable does not have a field '{field}'");
-                    return Err(SqlError::of_program(4082, b"HY000", &text).into());
-                }
-                let into: Vec<_> = columns
-                    .iter()
-                    .map(|column| into.iter().find(|it| is_it(column, &it.0)).map(|it| it.1))
-                    .collect();
-                return self.fetch(frame, *cursor, into).await;
+                return Box::pin(self.fetch_record(frame, *cursor, into, *end)).await;
             }
             Instruction::Close(cursor) => {
                 if frame.cursors.remove(cursor).is_none() {
@@ -316,33 +284,6 @@ impl Session {
         self.affected += 1;
         let cells = self.typed_row(&rows.columns, &row);
         self.put(frame, into.iter().cloned().zip(cells).collect()).await
-    }
-
-    async fn fetch(
-        &mut self,
-        frame: &mut Frame,
-        cursor: usize,
-        into: Vec<Option<usize>>,
-    ) -> Result<(), ProcedureStepError> {
-        let Some(rows) = frame.cursors.get_mut(&cursor) else {
-            return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
-        };
-        if rows.columns.len() != into.len() {
-            let text = "Incorrect number of FETCH variables";
-            return Err(SqlError::of_program(1328, b"HY000", text).into());
-        }
-        let Some(row) = rows.rows.pop() else {
-            return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
-        };
-        let mut collations = frame.field_collations.get(&cursor).into_iter().flatten();
-        let cells = self.typed_row(&rows.columns, &row).into_iter();
-        let cells = cells.map(|cell| cell.collated(collations.next().and_then(Option::as_deref)));
-        let fetched = into
-            .into_iter()
-            .zip(cells)
-            .filter_map(|(variable, cell)| Some((Target::Local(variable?), cell)));
-        let fetched = fetched.collect();
-        self.put(frame, fetched).await
     }
 
     /// Evaluates a condition. NULL counts as false.

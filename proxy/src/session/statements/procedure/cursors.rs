@@ -1,0 +1,90 @@
+//! OPEN and FETCH. A cursor's rows are read when it is opened.
+
+use super::{NO_DATA, NO_DATA_TEXT, ProcedureStepError, frame::Frame};
+use crate::{error::SqlError, session::Session};
+use shardline_router::procedure::{Instruction, Target};
+use shardline_wire::column::ColumnDefinition;
+
+impl Session {
+    pub(super) async fn open_program_cursor(
+        &mut self,
+        frame: &mut Frame,
+        cursor: usize,
+    ) -> Result<(), ProcedureStepError> {
+        if frame.cursors.contains_key(&cursor) {
+            return Err(SqlError::of_program(1325, b"24000", "Cursor is already open").into());
+        }
+        let query = frame.procedure.cursors.get(cursor).cloned().unwrap_or_default();
+        let query = frame.written(&query, &self.exec.catalog());
+        let rows = self.cursor_rows(&query).await?;
+        let fills_record = |it: &Instruction| match it {
+            Instruction::FetchFields { cursor: own, .. } => *own == cursor,
+            _ => false,
+        };
+        if frame.procedure.code.iter().any(fills_record) {
+            let collations = Box::pin(self.column_collations(&query, &rows)).await?;
+            frame.field_collations.insert(cursor, collations);
+        }
+        frame.cursors.insert(cursor, rows);
+        Ok(())
+    }
+
+    /// Fetches the named fields of a record. A FOR loop continues at its `end` after the last row.
+    pub(super) async fn fetch_record(
+        &mut self,
+        frame: &mut Frame,
+        cursor: usize,
+        into: &[(String, usize)],
+        end: Option<usize>,
+    ) -> Result<(), ProcedureStepError> {
+        let rows = frame.cursors.get(&cursor);
+        if let (Some(end), true) = (end, rows.is_some_and(|it| it.rows.is_empty())) {
+            frame.at = end;
+            return Ok(());
+        }
+        let columns = rows.map(|it| it.columns.as_slice()).unwrap_or_default();
+        let is_it = |column: &ColumnDefinition, field: &str| {
+            column.name.eq_ignore_ascii_case(field.as_bytes())
+        };
+        if let Some((field, _)) = into
+            .iter()
+            .find(|it| rows.is_some() && !columns.iter().any(|column| is_it(column, &it.0)))
+        {
+            let text = format!("Row variable does not have a field '{field}'");
+            return Err(SqlError::of_program(4082, b"HY000", &text).into());
+        }
+        let into: Vec<_> = columns
+            .iter()
+            .map(|column| into.iter().find(|it| is_it(column, &it.0)).map(|it| it.1))
+            .collect();
+        self.fetch(frame, cursor, into).await
+    }
+
+    /// Fetches each column into its variable, if it has one.
+    pub(super) async fn fetch(
+        &mut self,
+        frame: &mut Frame,
+        cursor: usize,
+        into: Vec<Option<usize>>,
+    ) -> Result<(), ProcedureStepError> {
+        let Some(rows) = frame.cursors.get_mut(&cursor) else {
+            return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
+        };
+        if rows.columns.len() != into.len() {
+            let text = "Incorrect number of FETCH variables";
+            return Err(SqlError::of_program(1328, b"HY000", text).into());
+        }
+        let Some(row) = rows.rows.pop() else {
+            return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
+        };
+        let mut collations = frame.field_collations.get(&cursor).into_iter().flatten();
+        let cells = self.typed_row(&rows.columns, &row).into_iter();
+        let cells = cells.map(|cell| cell.collated(collations.next().and_then(Option::as_deref)));
+        let fetched = into
+            .into_iter()
+            .zip(cells)
+            .filter_map(|(variable, cell)| Some((Target::Local(variable?), cell)));
+        let fetched = fetched.collect();
+        self.put(frame, fetched).await
+    }
+}
