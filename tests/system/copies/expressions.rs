@@ -132,6 +132,28 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_view_on_information_schema_is_restored_and_reaches_a_new_shard() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.ENGINES (engine VARCHAR(9) PRIMARY KEY)",
+            "CREATE VIEW d.v AS SELECT engine FROM information_schema.engines WHERE engine = 'InnoDB'",
+            "CREATE VIEW d.w AS SELECT COUNT(*) AS n FROM d.v",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let id = back_up(&cluster, &[]).await?;
+        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
+        ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await?;
+        for shard in ["s1", "s2"] {
+            let count =
+                sql::value(&mut cluster.connect_shard(shard).await?, "SELECT n FROM d.w").await?;
+            ensure!(count == "1", "{shard}: {count}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_cuts_over_a_table_whose_triggers_have_unusual_modes() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;

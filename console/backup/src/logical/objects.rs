@@ -77,7 +77,7 @@ pub async fn read_verbatim(
         for database in databases {
             for name in server.texts(&list_sql(kind, database)).await?.concat() {
                 if is_wanted(kind, database, &name) {
-                    let entry = object::read(server, kind, database, &name).await?;
+                    let entry = read_one(server, kind, database, &name).await?;
                     if entry.create.is_empty() {
                         let message = format!(
                             "cannot read the definition of {}; check the account's privileges",
@@ -91,6 +91,25 @@ pub async fn read_verbatim(
         }
     }
     Ok(all)
+}
+
+/// MySQL would omit `information_schema` from a view that reads it. Such a view is read in its own
+/// database, in which it is also created.
+async fn read_one(
+    server: &mut Session,
+    kind: &str,
+    database: &str,
+    name: &str,
+) -> Result<DefinitionEntry, OperationError> {
+    if kind == "VIEW" && !server.is_mariadb().await? {
+        server.run(&format!("USE {}", quote_identifier(database))).await?;
+        let view = object::read(server, kind, database, name).await;
+        server.run("USE information_schema").await?;
+        if view.as_ref().is_ok_and(|it| it.create.contains("`information_schema`.")) {
+            return view;
+        }
+    }
+    object::read(server, kind, database, name).await
 }
 
 /// The labels of the views and functions that an object uses, if it is a view.
