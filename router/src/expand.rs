@@ -144,6 +144,7 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
     let inner = InlineContext { database: None, mode: SqlMode::default(), ..*reading };
     let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
     let select = with_plain_strings(&written.unwrap_or_else(|| select.into_bytes()), reading.mode);
+    let select = definition::with_empty_strings(select, reading.mode);
     match view.definer.as_ref().and_then(Definer::runs_as) {
         // MariaDB runs the view with that role, and with no user.
         Some(role)

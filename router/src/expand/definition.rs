@@ -69,6 +69,20 @@ pub fn with_plain_strings(definition: &[u8], mode: SqlMode) -> Vec<u8> {
     shardline_syntax::ddl::splice(definition, Vec::from_iter((1..tokens.len()).filter_map(edit)))
 }
 
+/// Writes the empty strings so that they are not NULL in `mode`.
+pub(crate) fn with_empty_strings(definition: Vec<u8>, mode: SqlMode) -> Vec<u8> {
+    let tokens =
+        mode.empty_string_is_null.then(|| Lexer::tokenize(&definition, SqlMode::default()));
+    let Some(Ok(tokens)) = tokens else { return definition };
+    let edit = |at: usize| {
+        let has_prefix = tokens.kind(at - 1) == Some(TokenKind::Introducer)
+            || tokens.is_keyword(at - 1, "SEPARATOR");
+        let text = if has_prefix { " x''" } else { "_utf8mb4 x''" };
+        (tokens.text(at) == b"''").then(|| (tokens[at].span.range(), text))
+    };
+    shardline_syntax::ddl::splice(&definition, Vec::from_iter((1..tokens.len()).filter_map(edit)))
+}
+
 /// Returns where `WITH [CASCADED | LOCAL] CHECK OPTION` starts (or the end) and whether it exists.
 fn find_check_option(tokens: &Tokens<'_>) -> (usize, bool) {
     let count = tokens.len();

@@ -75,6 +75,11 @@ SET NAMES utf8mb4 COLLATE utf8mb4_general_ci;
 CREATE PROCEDURE matching(v VARCHAR(9), OUT n INT) SELECT COUNT(*) INTO n FROM entry WHERE s LIKE v;
 CALL matching('a', @n);
 SELECT @n;
+CREATE VIEW joined AS SELECT GROUP_CONCAT(CONCAT(id, '') ORDER BY id SEPARATOR '') AS ids, '' IS NULL AS missing FROM entry;
+#! mariadb
+SET sql_mode = 'EMPTY_STRING_IS_NULL';
+SELECT LEFT(CAST(ids AS CHAR(9)), 9) = '123', missing + 0 = 0 FROM variables_unicode.joined;
+SET sql_mode = DEFAULT;
 DROP DATABASE variables_unicode;
 DROP DATABASE variables_raw;
 DROP DATABASE variables_bin;
