@@ -135,6 +135,33 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_cutover_of_many_events_fits_between_two_minutes() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop",
+            "CREATE USER owner ACCOUNT LOCK",
+        ];
+        source.run(&setup).await?;
+        let create = |at: usize| {
+            let schedule = if at == 0 {
+                "MINUTE STARTS NOW() - INTERVAL 5 SECOND"
+            } else {
+                "YEAR STARTS '2037-01-01'"
+            };
+            format!(
+                "CREATE DEFINER = owner EVENT shop.e{at} ON SCHEDULE EVERY 1 {schedule} DO DO 1"
+            )
+        };
+        source.run(&Vec::from_iter((0..150).map(create))).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let enabled = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED'";
+        ensure!(sql::value(&mut cluster.connect().await?, enabled).await? == "150");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_cutover_stops_only_at_an_event_whose_variables_would_change() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let setup = [

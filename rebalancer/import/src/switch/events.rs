@@ -26,6 +26,8 @@ const LATE_S: u64 = 2;
 /// The time that is allowed for disabling or enabling all events: a base, and an amount for each.
 const STATUS_CHANGE: Duration = Duration::from_secs(2);
 const STATUS_CHANGE_EACH: Duration = Duration::from_millis(200);
+/// Its limit, so that a switch fits between two executions of the shortest period.
+const STATUS_CHANGE_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Link {
@@ -69,9 +71,17 @@ impl Link {
                 events = enabled_events(primary, &databases).await?;
             }
         }
-        tracker.job.switch.paused_events.extend(events.iter().map(name_of));
+        // The event that is due next is disabled last, and enabled first.
+        let now = unix_s(primary).await?;
+        let mut order = Vec::new();
+        for event in &events {
+            let next = next_execution(primary, std::slice::from_ref(event), now).await?;
+            order.push((next.map_or(u64::MAX, |(time, _)| time), name_of(event)));
+        }
+        order.sort();
+        tracker.job.switch.paused_events.extend(order.into_iter().map(|(_, name)| name));
         tracker.save().await?;
-        for event in &tracker.job.switch.paused_events {
+        for event in tracker.job.switch.paused_events.iter().rev() {
             let disabled = primary.set_event(event, "DISABLE").await;
             disabled.map_err(|error| error.during(format!("disable event {event}")))?;
         }
@@ -91,6 +101,7 @@ impl Link {
     ) -> Result<Option<Instant>> {
         let deadline = Instant::now() + SWITCH_MAX;
         let status_change = STATUS_CHANGE + STATUS_CHANGE_EACH * events.len() as u32;
+        let status_change = status_change.min(STATUS_CHANGE_MAX);
         loop {
             let clocks = [unix_s(primary).await?, unix_s(&mut self.target).await?];
             let (asked_at, [earlier, later]) =
