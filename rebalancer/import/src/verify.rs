@@ -10,7 +10,6 @@ use crate::{
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
-    objects::KINDS,
     server::Server,
     shape::Shape,
     tracker::Tracker,
@@ -156,10 +155,12 @@ impl Link {
         self.sync_objects(tracker).await
     }
 
-    /// Returns the objects whose statements or settings differ, but for their definers and an event's status.
+    /// Returns the routines, views and events whose statements or settings differ, but for their definers and an event's status.
     async fn differing_objects(&mut self, database: &str) -> Result<Vec<(ObjectKind, Name)>> {
         let mut differing = Vec::new();
-        for kind in KINDS.into_iter().filter(|it| *it != ObjectKind::Sequence) {
+        for kind in
+            [ObjectKind::Function, ObjectKind::Procedure, ObjectKind::View, ObjectKind::Event]
+        {
             let present = self.target.objects(database, kind).await?;
             let wanted = self.origin.objects(database, kind).await?;
             for (name, _) in wanted.into_iter().filter(|it| present.iter().any(|own| own.0 == it.0))
@@ -181,10 +182,10 @@ impl Link {
                     )
                 };
                 match both.await.map(|it| it.map(essence)) {
-                    Ok([wanted, found]) if wanted == found => {}
-                    // It may have been dropped meanwhile.
+                    Ok([wanted, found]) if wanted != found => differing.push((kind, name)),
                     Err(error) if !error.is_rejection() => return Err(error),
-                    Ok(_) | Err(_) => differing.push((kind, name)),
+                    // One that was dropped, or that a shard lacks, is found by the other comparisons.
+                    Ok(_) | Err(_) => {}
                 }
             }
         }

@@ -63,7 +63,12 @@ pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_versio
             // MariaDB drops a column's CHECK with its old definition, and MySQL keeps it.
             || (has_other_version && table.text.contains(" CHECK ("))
     };
-    alter.specs.iter().any(converts) || (has_other_version && !is_portable(&alter, &query.sql))
+    // Only the origin may drop an index that it has made for a foreign key, and use its name again.
+    let names_index = table.elements.iter().any(Element::is_foreign_key)
+        && alter.elements().filter_map(Element::index).any(|it| it.name.is_empty());
+    names_index
+        || alter.specs.iter().any(converts)
+        || (has_other_version && !is_portable(&alter, &query.sql))
 }
 
 /// Whether the target's definition may differ after the statement, which only a comparison shows. A server
