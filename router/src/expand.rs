@@ -4,6 +4,7 @@
 //!
 //! Definitions are stored as the servers print them: fully qualified, with every column aliased.
 
+mod collations;
 mod definition;
 mod merge;
 mod multi_table_write;
@@ -13,6 +14,7 @@ pub(crate) mod shadowed;
 mod tests;
 mod write_through;
 
+pub use collations::{ViewCollations, views_with_strings};
 pub(crate) use definition::select;
 pub use definition::{of_create, with_plain_strings};
 pub(crate) use references::{references, references_by_words};
@@ -54,6 +56,8 @@ pub struct InlineContext<'a> {
     pub utf8: bool,
     /// The catalog that holds the view definitions.
     pub catalog: &'a Catalog,
+    /// The collations of the views' strings.
+    pub collations: &'a ViewCollations,
 }
 
 /// Inlines the views of a statement. Its parameters keep their number and order.
@@ -141,9 +145,12 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
             "SET NAMES utf8mb4 first",
         ));
     }
-    let inner = InlineContext { database: None, mode: SqlMode::default(), ..*reading };
-    let written = inline_recursively(select.as_bytes(), &inner, depth + 1)?;
-    let select = with_plain_strings(&written.unwrap_or_else(|| select.into_bytes()), reading.mode);
+    let SqlMode { server_version, utf8, .. } = reading.mode;
+    let mode = SqlMode { server_version, utf8, ..SqlMode::default() };
+    let inner = InlineContext { database: None, mode, ..*reading };
+    let select = collations::with_own_collation(select.into_bytes(), view, reading);
+    let written = inline_recursively(&select, &inner, depth + 1)?;
+    let select = with_plain_strings(&written.unwrap_or(select), reading.mode);
     let select = definition::with_empty_strings(select, reading.mode);
     match view.definer.as_ref().and_then(Definer::runs_as) {
         // MariaDB runs the view with that role, and with no user.

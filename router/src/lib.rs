@@ -4,6 +4,7 @@ mod bind;
 pub mod cache;
 pub mod call_dependencies;
 pub mod clause;
+pub mod coercible;
 mod conjunct;
 pub mod cursor;
 mod ddl;

@@ -86,6 +86,8 @@ pub(crate) struct Memos {
     /// The exact defaults and members of a table's columns.
     pub(crate) exact_columns:
         Memo<shardline_model::id::TableId, Arc<[shardline_rowwise::ExactColumn]>>,
+    /// The collation of a view's strings.
+    pub(crate) view_collations: Memo<shardline_model::id::TableId, String>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

@@ -74,7 +74,7 @@ impl Session {
         let mut template = self.template(&text, &catalog, &mut scratch).await;
         let rewrite = template.as_ref().ok().and_then(|template| template.rewrite());
         if matches!(rewrite, Some((Rewrite::InlineViews, _))) {
-            template = self.inline_views(sql, &catalog).and_then(|(written, _)| {
+            template = self.inline_views(sql, &catalog).await?.and_then(|(written, _)| {
                 self.check_text(sql, &catalog)?;
                 text = Cow::Owned(written);
                 self.template_of_any(&text, &catalog, &mut scratch)

@@ -26,3 +26,4 @@ pub(crate) mod self_check;
 mod time_zone_log;
 mod unique_checks;
 mod unlocked_reads;
+mod views;

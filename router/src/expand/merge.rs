@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     bind::{self, BoundStatement, column_index, column_parts, same_name},
-    lexer::SqlMode,
+    lexer::{SqlMode, TokenKind},
     parse::{self, Pieces, piece_of},
     planner::{
         functions,
@@ -53,7 +53,10 @@ impl<'a> SimpleSelect<'a> {
         let shape = shape::of(pieces)?;
         let facts = bind::bind(statement, pieces, catalog, database).ok()?;
         // USING and NATURAL joins coalesce their join columns.
-        let joined = |index| pieces.is_any_word(index, &["USING", "NATURAL"]);
+        let joined = |index| {
+            pieces.is_word(index, "NATURAL")
+                || (pieces.is_word(index, "USING") && pieces.is(index + 1, TokenKind::LeftParen))
+        };
         let understood = query.with.is_none()
             && facts.selects == 1
             && facts.scopes.iter().all(|scope| !scope.opaque)

@@ -67,6 +67,7 @@ fn written(sql: &str) -> String {
         mode: SqlMode::default(),
         utf8: true,
         catalog: &catalog,
+        collations: &ViewCollations::default(),
     };
     match inline_views(sql.as_bytes(), &reading) {
         Ok(text) => {
@@ -219,6 +220,7 @@ fn a_view_reads_no_temporary_table() {
         mode: SqlMode::default(),
         utf8: true,
         catalog: &over,
+        collations: &ViewCollations::default(),
     };
     let refused = inline_views(b"SELECT * FROM sums", &reading).unwrap_err().to_string();
     assert!(refused.contains("a view reads 'bank.accounts'"), "{refused}");

@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = &[
     ("settings", include_str!("cases/settings.sql")),
     ("defaults", include_str!("cases/defaults.sql")),
     ("exact_defaults", include_str!("cases/exact_defaults.sql")),
+    ("string_collations", include_str!("cases/string_collations.sql")),
     ("variable_collations", include_str!("cases/variable_collations.sql")),
     ("minus_signs", include_str!("cases/minus_signs.sql")),
     ("mysql", include_str!("cases/mysql.sql")),

@@ -108,7 +108,13 @@ fn parse(sql: &[u8], router: &Router, catalog: &Arc<Catalog>) -> bool {
     _ = privileges::required_privileges(sql, &view, catalog);
     _ = expand::inline_views(
         sql,
-        &InlineContext { database: view.database, mode, utf8: true, catalog },
+        &InlineContext {
+            database: view.database,
+            mode,
+            utf8: true,
+            catalog,
+            collations: &Default::default(),
+        },
     );
     _ = procedure::read(sql, mode);
     _ = procedure::read_call(sql, mode);

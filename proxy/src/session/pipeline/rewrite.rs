@@ -1,4 +1,4 @@
-//! Statements that are rewritten before planning: those with views, sequence values or WITH QUERY
+//! Statements that are rewritten before planning: those with sequence values or WITH QUERY
 //! EXPANSION, and those whose parameters must be inlined or whose identifiers must be transcoded.
 
 use crate::{
@@ -8,8 +8,6 @@ use crate::{
 };
 use shardline_model::catalog::Catalog;
 use shardline_router::{
-    expand::{self, InlineContext},
-    lexer::Lexer,
     normalize,
     plan::{Refusal, Rewrite},
     search::QueryExpansion,
@@ -89,36 +87,6 @@ impl Session {
         Ok(Cow::Owned(with_values(statement.sql, self.exec.mode, &values)?))
     }
 
-    /// Runs a statement with its views inlined.
-    async fn run_with_inlined_views(
-        &mut self,
-        statement: Statement<'_>,
-        catalog: Arc<Catalog>,
-    ) -> Result<(), Failure> {
-        let (text, is_hidden) = match self.inline_views(statement.sql, &catalog) {
-            Ok(written) => written,
-            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
-        };
-        self.check_text(statement.sql, &catalog)?;
-        let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
-        if Lexer::tokenize(statement.sql, self.exec.mode)
-            .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
-        {
-            // Let a server check that the view is updatable.
-            self.prepare_on_shard(statement.sql, &catalog).await?;
-        }
-        drop(catalog);
-        let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
-        let was_checked = std::mem::replace(&mut self.views_inlined, true);
-        let done =
-            self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
-        self.views_inlined = was_checked;
-        if let Some(temporary) = aside {
-            self.exec.temporary = temporary;
-        }
-        done
-    }
-
     /// Runs a statement whose privileges are checked, with its system tables replaced.
     async fn run_with_filtered_tables(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
         let text = self.with_literals(&statement)?;
@@ -128,30 +96,6 @@ impl Session {
         let done = self.statement(statement.written_as(&text), None, Instant::now()).await;
         (self.filtered_text, self.views_inlined) = (outer, was_checked);
         done
-    }
-
-    /// Inlines views. The flag is set if temporary tables shadow their tables and must be hidden.
-    pub(crate) fn inline_views(
-        &self,
-        sql: &[u8],
-        catalog: &Arc<Catalog>,
-    ) -> Result<(Vec<u8>, bool), SqlError> {
-        let reading = InlineContext {
-            database: self.exec.state.database(),
-            mode: self.exec.mode,
-            utf8: self.exec.state.names().client_is_utf8(),
-            catalog: &self.exec.temporary.over_all(catalog),
-        };
-        // The statement needs neither the temporary tables nor their connection.
-        let is_apart = self.exec.temporary.is_any()
-            && catalog.under.is_none()
-            && !self.exec.transaction.is_transactional();
-        let written = match expand::inline_views(sql, &reading) {
-            Err(_) if is_apart => expand::inline_views(sql, &InlineContext { catalog, ..reading })
-                .map(|text| (text, true)),
-            written => written.map(|text| (text, false)),
-        };
-        written.map_err(|refusal| SqlError::refused(&refusal))
     }
 
     /// Fetches an INSERT's sequence values, then runs it with them inlined.

@@ -376,7 +376,8 @@ pub(crate) fn explain_statement(
     let template = template.map_err(|refusal| SqlError::refused(&refusal))?;
     if let Some((Rewrite::InlineViews, _)) = template.rewrite() {
         let (database, mode) = (view.database, view.sql_mode);
-        let reading = InlineContext { database, mode, utf8: true, catalog };
+        let reading =
+            InlineContext { database, mode, utf8: true, catalog, collations: &Default::default() };
         let text =
             expand::inline_views(sql, &reading).map_err(|refusal| SqlError::refused(&refusal))?;
         return explain_statement(router, &text, view, catalog, session);

@@ -10,6 +10,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_router::{
+    coercible::{self, charset_of},
     lexer::{Lexer, SqlMode, TokenKind},
     naming,
     plan::{Argument, PreparedText, Refusal},
@@ -99,25 +100,51 @@ impl Session {
         if arguments.len() != parameters {
             return Err(SqlError::wrong_arguments("EXECUTE").into());
         }
+        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        let uncoerced = match arguments {
+            [] => Vec::new(),
+            _ => coercible::uncoerced_parameters(sql, mode, database, &self.exec.catalog()),
+        };
         let mut values = Vec::with_capacity(arguments.len());
-        for argument in arguments {
-            let value = match argument {
-                Argument::Literal(text) => text.clone(),
-                Argument::Variable(name) => self.value_of(name).to_owned(),
-                Argument::Expression(text) => {
-                    let value = self.value_of_expression(text).await?;
-                    as_parameter(&value.literal()).to_owned()
-                }
-            };
-            values.push(value);
+        for (number, argument) in arguments.iter().enumerate() {
+            values.push(self.parameter(argument, uncoerced.contains(&number)).await?);
         }
-        let sql = with_values(sql, self.exec.mode, &values)?;
+        let sql = with_values(sql, mode, &values)?;
+        Box::pin(self.prepare_collations(&sql)).await;
         Box::pin(self.text(&sql, position)).await
     }
 
-    fn value_of(&self, variable: &str) -> &str {
-        let literal = self.exec.state.user_variable(&variable.to_lowercase());
-        literal.map_or("NULL", |literal| as_parameter(literal.as_str()))
+    /// Returns the SQL for an argument. If no column gives a string its collation, it has the
+    /// connection's; on MariaDB it keeps its own if that has the same character set.
+    async fn parameter(
+        &mut self,
+        argument: &Argument,
+        is_uncoerced: bool,
+    ) -> Result<Vec<u8>, Failure> {
+        let (mode, mut own) = (self.exec.mode, None);
+        let literal = match argument {
+            Argument::Literal(text) => return Ok(text.clone().into_bytes()),
+            Argument::Variable(name) => {
+                let literal = self.exec.state.user_variable(&name.to_lowercase());
+                let literal = literal.map_or("NULL", |it| it.as_str());
+                own = literal.rsplit_once(" COLLATE ").map(|(_, name)| name.to_owned());
+                literal.to_owned()
+            }
+            Argument::Expression(text) => {
+                let value = self.value_of_expression(text).await?;
+                if is_uncoerced && mode.is_mariadb() && value.compared().is_none() {
+                    own = Box::pin(self.collation_of(text.as_bytes())).await?;
+                }
+                value.literal()
+            }
+        };
+        let (literal, connection) = (as_parameter(&literal), self.exec.state.names().collation());
+        let own = own.filter(|it| mode.is_mariadb() && charset_of(it) == charset_of(connection));
+        let collation = own.as_deref().unwrap_or(connection);
+        let is_text = is_uncoerced && !literal.starts_with("_binary");
+        let collated = is_text
+            .then(|| coercible::with_collation(literal.as_bytes(), collation, connection, mode));
+        Ok(collated.flatten().unwrap_or_else(|| literal.into()))
     }
 
     fn variable_text(&self, name: &str) -> Result<Vec<u8>, SqlError> {

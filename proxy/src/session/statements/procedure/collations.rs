@@ -17,8 +17,17 @@ impl Session {
         if !value.is_text() {
             return Ok(value);
         }
-        let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY)"].concat();
-        Ok(value.collated(self.ask_collations(&sql).await?.pop().flatten().as_deref()))
+        let collation = self.collation_of(expression).await.map_err(ProcedureStepError::Ended)?;
+        Ok(value.collated(collation.as_deref()))
+    }
+
+    /// Returns the collation of an expression, without evaluating it.
+    pub(crate) async fn collation_of(
+        &mut self,
+        expression: &[u8],
+    ) -> Result<Option<String>, Failure> {
+        let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY) LIMIT 1"].concat();
+        Ok(self.ask_collations(&sql).await?.pop().flatten())
     }
 
     /// Returns the collation of each string column of `result`, which is that of `query`.
@@ -48,21 +57,20 @@ impl Session {
             Vec::from_iter(items).join(",")
         );
         let sql = [head.as_bytes(), query, b"\n) AS q LIMIT 0) AS d ON TRUE"].concat();
-        for ((at, _), name) in computed.into_iter().zip(self.ask_collations(&sql).await?) {
+        let names = self.ask_collations(&sql).await.map_err(ProcedureStepError::Ended)?;
+        for ((at, _), name) in computed.into_iter().zip(names) {
             collations[at] = name;
         }
         Ok(collations)
     }
 
-    /// Runs a query that reads no rows. It is empty if the server lacks a table, or a function.
-    async fn ask_collations(
-        &mut self,
-        sql: &[u8],
-    ) -> Result<Vec<Option<String>>, ProcedureStepError> {
+    /// Runs a query that reads no rows. It is empty if the server cannot prepare the query, as for a
+    /// temporary table on another connection. Other errors are transient, and must not change a result.
+    async fn ask_collations(&mut self, sql: &[u8]) -> Result<Vec<Option<String>>, Failure> {
         let row = match self.query_any_shard(sql).await {
             Ok(found) => found.rows.concat(),
-            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => Vec::new(),
-            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
+            Err(Failure::Sql(error)) if error.state.starts_with(b"42") => Vec::new(),
+            Err(failure) => return Err(failure),
         };
         Ok(row.into_iter().map(|name| String::from_utf8(name?.to_vec()).ok()).collect())
     }

@@ -1,0 +1,108 @@
+//! Inlines the views of a cross-shard statement.
+
+use crate::{
+    cluster::memos::SchemaVersion,
+    error::{SqlError, failure::Failure},
+    execute::statement::Statement,
+    session::Session,
+};
+use shardline_model::catalog::{Catalog, Table};
+use shardline_router::{
+    expand::{self, InlineContext, ViewCollations},
+    lexer::Lexer,
+    utf8_literal,
+};
+use std::{sync::Arc, time::Instant};
+
+impl Session {
+    /// Runs a statement with its views inlined.
+    pub(super) async fn run_with_inlined_views(
+        &mut self,
+        statement: Statement<'_>,
+        catalog: Arc<Catalog>,
+    ) -> Result<(), Failure> {
+        let (text, is_hidden) = match self.inline_views(statement.sql, &catalog).await? {
+            Ok(written) => written,
+            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
+        };
+        self.check_text(statement.sql, &catalog)?;
+        let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
+        if Lexer::tokenize(statement.sql, self.exec.mode)
+            .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
+        {
+            // Let a server check that the view is updatable.
+            self.prepare_on_shard(statement.sql, &catalog).await?;
+        }
+        drop(catalog);
+        let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
+        let was_checked = std::mem::replace(&mut self.views_inlined, true);
+        let done =
+            self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
+        self.views_inlined = was_checked;
+        if let Some(temporary) = aside {
+            self.exec.temporary = temporary;
+        }
+        done
+    }
+
+    /// Inlines views. The flag is set if temporary tables shadow their tables and must be hidden. The
+    /// inner error is the planner's refusal.
+    pub(crate) async fn inline_views(
+        &mut self,
+        sql: &[u8],
+        catalog: &Arc<Catalog>,
+    ) -> Result<Result<(Vec<u8>, bool), SqlError>, Failure> {
+        let mut collations = ViewCollations::default();
+        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        for view in expand::views_with_strings(sql, mode, database, catalog) {
+            let collation = Box::pin(self.view_collation(view, catalog)).await?;
+            collations.views.extend(collation.map(|it| (view.id, it)));
+        }
+        self.exec.state.names().collation().clone_into(&mut collations.connection);
+
+        let reading = InlineContext {
+            database: self.exec.state.database(),
+            mode,
+            utf8: self.exec.state.names().client_is_utf8(),
+            catalog: &self.exec.temporary.over_all(catalog),
+            collations: &collations,
+        };
+        // The statement needs neither the temporary tables nor their connection.
+        let is_apart = self.exec.temporary.is_any()
+            && catalog.under.is_none()
+            && !self.exec.transaction.is_transactional();
+        let written = match expand::inline_views(sql, &reading) {
+            Err(_) if is_apart => expand::inline_views(sql, &InlineContext { catalog, ..reading })
+                .map(|text| (text, true)),
+            written => written.map(|text| (text, false)),
+        };
+        if let Ok((text, _)) = &written {
+            Box::pin(self.prepare_collations(text)).await;
+        }
+        Ok(written.map_err(|refusal| SqlError::refused(&refusal)))
+    }
+
+    /// Returns the `collation_connection` that a view was created with; `None` if it has been dropped.
+    async fn view_collation(
+        &mut self,
+        view: &Table,
+        catalog: &Catalog,
+    ) -> Result<Option<String>, Failure> {
+        let (shared, version) = (self.exec.shared.clone(), SchemaVersion::of(catalog));
+        if let Some(known) = shared.memos.view_collations.get(version, &view.id) {
+            return Ok(Some(known));
+        }
+        let sql = format!(
+            "SELECT CAST(collation_connection AS BINARY) FROM information_schema.views \
+             WHERE table_schema = {} AND table_name = {} LIMIT 1",
+            utf8_literal(&view.database),
+            utf8_literal(&view.name)
+        );
+        let found = self.query_any_shard(sql.as_bytes()).await?.rows.concat().pop().flatten();
+        let collation = found.map(|it| String::from_utf8_lossy(&it).into_owned());
+        if let Some(collation) = &collation {
+            shared.memos.view_collations.put(version, view.id, collation.clone());
+        }
+        Ok(collation)
+    }
+}

@@ -1,0 +1,80 @@
+//! A view's strings have the collation of the session that created it, whichever session reads it.
+
+use super::InlineContext;
+use crate::{
+    coercible::{self, charset_of},
+    lexer::{SqlMode, TokenKind},
+    parse::Pieces,
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    id::TableId,
+};
+use std::collections::BTreeMap;
+
+/// The values of `collation_connection`. The catalog does not have those of views.
+#[derive(Clone, Debug, Default)]
+pub struct ViewCollations {
+    /// That of the reading session.
+    pub connection: String,
+    /// That of each view. The strings of other views get the reading session's.
+    pub views: BTreeMap<TableId, String>,
+}
+
+/// Returns the views with strings that a statement may read, also through other views.
+pub fn views_with_strings<'c>(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+    catalog: &'c Catalog,
+) -> Vec<&'c Table> {
+    let mut views: Vec<&Table> = Vec::new();
+    let mut unread = vec![(sql, mode, database)];
+    while let Some((sql, mode, database)) = unread.pop() {
+        let Ok(pieces) = Pieces::of(sql, mode) else { continue };
+        let named = |at: usize| {
+            let qualifier = (at > 1 && pieces.is(at - 1, TokenKind::Dot))
+                .then(|| pieces.identifier(at - 2))
+                .flatten();
+            catalog.table(qualifier.as_deref().or(database)?, &pieces.identifier(at)?)
+        };
+        for view in (0..pieces.len()).filter_map(named) {
+            if let Some(select) = &view.view
+                && views.iter().all(|it| it.id != view.id)
+            {
+                views.push(view);
+                unread.push((select.as_bytes(), SqlMode::default(), None));
+            }
+        }
+    }
+    views.retain(|it| it.view.as_ref().is_some_and(|select| select.contains('\'')));
+    views
+}
+
+/// Writes the strings of a view's SELECT in the view's collation, where it matters.
+pub(super) fn with_own_collation(
+    select: Vec<u8>,
+    view: &Table,
+    reading: &InlineContext<'_>,
+) -> Vec<u8> {
+    let ViewCollations { connection, views } = reading.collations;
+    // The strings are all plain, and the reading session gives them the right collation.
+    let is_same = |own: &&String| *own == connection && !select.windows(2).any(|it| it == b"x'");
+    let Some(collation) = views.get(&view.id).filter(|it| !is_same(it)) else { return select };
+    let Ok(pieces) = Pieces::of(&select, SqlMode::default()) else { return select };
+    let edit = |at: usize| {
+        let mut start = at;
+        if pieces.is(at.checked_sub(1)?, TokenKind::Introducer) {
+            // A stored definition has these introducers where the view has none.
+            let charset = &pieces.text(at - 1)[1..];
+            (charset == b"utf8mb4" || charset == charset_of(collation).as_bytes()).then_some(())?;
+            start -= 1;
+        }
+        let range = pieces.start_of(start)..pieces.end_of(at + 1);
+        let text =
+            coercible::with_collation(&select[range.clone()], collation, connection, reading.mode)?;
+        Some((range, text))
+    };
+    let strings = coercible::uncoerced(&pieces, None, reading.catalog);
+    shardline_syntax::ddl::splice(&select, Vec::from_iter(strings.into_iter().filter_map(edit)))
+}
