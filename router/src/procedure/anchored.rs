@@ -13,7 +13,14 @@ pub fn with_declared_types(
     database: &str,
     catalog: &Catalog,
 ) -> Vec<u8> {
-    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return sql.to_vec() };
+    // This runs for each row of a trigger, so the usual text is not tokenized.
+    let may_have = sql.windows(4).any(|word| word.eq_ignore_ascii_case(b"TYPE"))
+        && sql
+            .windows(3)
+            .any(|it| it[0].is_ascii_whitespace() && it[1..].eq_ignore_ascii_case(b"OF"));
+    let Some(Ok(tokens)) = may_have.then(|| Lexer::tokenize(sql, mode)) else {
+        return sql.to_vec();
+    };
     let (mut text, mut copied) = (Vec::new(), 0);
     for at in (1..tokens.len())
         .filter(|at| tokens.is_keyword(*at, "TYPE") && tokens.is_keyword(at + 1, "OF"))

@@ -9,7 +9,7 @@ pub enum VariableType {
     Any,
     /// An SQL data type.
     Declared {
-        /// The type as written.
+        /// The type as written, with any synonym replaced.
         text: String,
         /// The values that need no conversion.
         plain: NativeValues,
@@ -53,6 +53,8 @@ pub enum Charset {
     None,
     /// The database default.
     Database,
+    /// The binary collation of the database's character set.
+    DatabaseBinary,
     /// Specified in the declaration.
     Written {
         /// The character set, if specified.
@@ -98,7 +100,38 @@ const OTHERS: &[&str] = &[
     "POINT",
     "LINESTRING",
     "POLYGON",
+    "MULTIPOINT",
+    "MULTILINESTRING",
+    "MULTIPOLYGON",
+    "GEOMETRYCOLLECTION",
 ];
+/// Other spellings of types, longer ones first, with the character set that they imply.
+const SYNONYMS: &[(&str, &str, Option<&str>)] = &[
+    ("NATIONAL CHARACTER VARYING", "VARCHAR", NATIONAL),
+    ("NATIONAL CHAR VARYING", "VARCHAR", NATIONAL),
+    ("NATIONAL VARCHAR", "VARCHAR", NATIONAL),
+    ("NATIONAL CHARACTER", "CHAR", NATIONAL),
+    ("NATIONAL CHAR", "CHAR", NATIONAL),
+    ("NCHAR VARCHAR", "VARCHAR", NATIONAL),
+    ("NCHAR VARYING", "VARCHAR", NATIONAL),
+    ("NVARCHAR", "VARCHAR", NATIONAL),
+    ("NCHAR", "CHAR", NATIONAL),
+    ("CHARACTER VARYING", "VARCHAR", None),
+    ("CHAR VARYING", "VARCHAR", None),
+    ("DOUBLE PRECISION", "DOUBLE", None),
+    ("LONG VARBINARY", "MEDIUMBLOB", None),
+    ("LONG VARCHAR", "MEDIUMTEXT", None),
+    ("LONG", "MEDIUMTEXT", None),
+    ("INT1", "TINYINT", None),
+    ("INT2", "SMALLINT", None),
+    ("INT3", "MEDIUMINT", None),
+    ("MIDDLEINT", "MEDIUMINT", None),
+    ("INT4", "INT", None),
+    ("INT8", "BIGINT", None),
+    ("FLOAT4", "FLOAT", None),
+    ("FLOAT8", "DOUBLE", None),
+];
+const NATIONAL: Option<&str> = Some("utf8mb3");
 
 impl VariableType {
     pub(super) fn bigint() -> Self {
@@ -117,37 +150,60 @@ impl VariableType {
             return Ok(Self::Any);
         }
         let first = cursor.index;
-        let word = cursor.tokens.text(first).to_ascii_uppercase();
-        let word = String::from_utf8_lossy(&word).into_owned();
-        cursor.index += 1;
+        let synonym = SYNONYMS.iter().find(|(words, ..)| cursor.accept(words));
+        let word = synonym.map_or_else(
+            || String::from_utf8_lossy(cursor.tokens.text(first)).to_ascii_uppercase(),
+            |(_, name, _)| (*name).to_owned(),
+        );
+        cursor.index += usize::from(synonym.is_none());
+        let mut arguments = String::new();
         let mut sizes = Vec::new();
         if cursor.kind() == Some(LeftParen) {
             let open = cursor.index;
             cursor.skip_parentheses();
+            arguments = String::from_utf8_lossy(cursor.source(open)).into_owned();
             let mut size = Cursor { tokens: cursor.tokens, index: open + 1 };
             while let Some(number) = size.integer() {
                 sizes.push(number);
                 size.accept_kind(Comma);
             }
         }
-        let (mut unsigned, mut written) = (false, false);
-        let (mut charset, mut collation) = (None, None);
+        let (mut unsigned, mut is_binary, mut is_abbreviated) = (false, false, synonym.is_some());
+        let (mut charset, mut collation) = (synonym.and_then(|it| it.2).map(str::to_owned), None);
+        let attributes = cursor.index;
         while !matches!(cursor.kind(), None | Some(Comma | Semicolon | RightParen))
             && !ends.iter().any(|end| cursor.is(end))
         {
             if cursor.accept_any(&["UNSIGNED", "ZEROFILL"]) {
                 unsigned = true;
-            } else if cursor.accept_any(&["CHARACTER SET", "CHARSET"]) {
-                written = true;
+            } else if cursor.accept_any(&["CHARACTER SET", "CHAR SET", "CHARSET"]) {
                 charset = cursor.name_or_string();
             } else if cursor.accept("COLLATE") {
-                written = true;
                 collation = cursor.name_or_string();
-            } else if !cursor.accept_any(&["SIGNED", "VARYING", "PRECISION"]) {
+            } else if cursor.accept("BINARY") {
+                (is_binary, is_abbreviated) = (true, true);
+            } else if cursor.accept("ASCII") {
+                (charset, is_abbreviated) = (Some("latin1".to_owned()), true);
+            } else if cursor.accept("UNICODE") {
+                (charset, is_abbreviated) = (Some("ucs2".to_owned()), true);
+            } else if !cursor.accept("SIGNED") {
                 return Err(refused(&String::from_utf8_lossy(cursor.source(first)), cursor));
             }
         }
-        let text = String::from_utf8_lossy(cursor.source(first)).into_owned();
+        if is_binary && collation.is_none() {
+            collation = charset.as_ref().map(|it| format!("{it}_bin"));
+        }
+        let text = match (is_abbreviated, unsigned) {
+            (false, _) => String::from_utf8_lossy(cursor.source(first)).into_owned(),
+            (true, true) => {
+                format!("{word}{arguments} {}", String::from_utf8_lossy(cursor.source(attributes)))
+            }
+            (true, false) => {
+                let charset = charset.iter().map(|it| format!(" CHARACTER SET {it}"));
+                let clauses = charset.chain(collation.iter().map(|it| format!(" COLLATE {it}")));
+                format!("{word}{arguments}{}", String::from_iter(clauses))
+            }
+        };
         let size = |index: usize| sizes.get(index).copied();
         let length = |default: u64| usize::try_from(size(0).unwrap_or(default)).unwrap_or(0);
         let is = |words: &[&str]| words.contains(&word.as_str());
@@ -190,8 +246,12 @@ impl VariableType {
         } else {
             return Err(refused(&text, cursor));
         };
-        let charset = match (has_charset, written) {
+        let charset = match (has_charset, charset.is_some() || collation.is_some()) {
             (false, _) => Charset::None,
+            // MySQL ignores the attribute without a character set.
+            (true, false) if is_binary && cursor.tokens.mode.is_mariadb() => {
+                Charset::DatabaseBinary
+            }
             (true, false) => Charset::Database,
             (true, true) => Charset::Written { charset, collation },
         };

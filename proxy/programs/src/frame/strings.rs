@@ -1,10 +1,10 @@
 //! Writes the string variables of a statement so that they compare and convert as on a server. A
 //! literal is kept wherever it means the same, because only that can select a shard.
 
-use super::Frame;
+use super::{Conversion, Frame};
 use crate::value::{Collation, Storage, TypedValue, Value};
 use shardline_model::catalog::Catalog;
-use shardline_router::procedure::{Charset, Part, SqlTemplate, ValueForm, VariableType};
+use shardline_router::procedure::{Part, SqlTemplate, ValueForm, VariableType};
 
 /// What the strings of a running program depend on.
 #[derive(Clone, Debug, Default)]
@@ -125,23 +125,19 @@ impl<'a> Strings<'a> {
         outcomes.first().copied().filter(|first| outcomes.iter().all(|it| it == first))
     }
 
-    /// MySQL has no expression for some collations. A `COLLATE` clause then stands in if it
-    /// `may_be_explicit`, or if the variable was declared with one.
+    /// MySQL has no function for some collations. A `COLLATE` clause then stands in if it
+    /// `may_be_explicit`, and otherwise a derived table, whose column has a variable's coercibility.
     fn collated(&self, variable: usize, collation: &Collation, may_be_explicit: bool) -> String {
         let (settings, value) = (&self.frame.strings, &self.frame.values[variable]);
         let implicit = value.string().and_then(|it| {
             collation.implicit(it, settings.is_mariadb, &settings.connection_collation)
         });
-        let is_declared = matches!(
-            self.frame.procedure.variables[variable].kind,
-            VariableType::Declared { charset: Charset::Written { .. }, .. }
-        );
-        implicit.unwrap_or_else(|| {
-            if may_be_explicit || is_declared {
-                self.frame.value(variable).bare()
-            } else {
-                value.bare()
+        let conversion = self.frame.conversions.get(variable).and_then(Option::as_ref);
+        implicit.unwrap_or_else(|| match conversion.filter(|_| !may_be_explicit) {
+            Some(Conversion { function, .. }) => {
+                format!("(SELECT v FROM (SELECT {function}({}) AS v) AS d)", value.bare())
             }
+            None => self.frame.value(variable).bare(),
         })
     }
 }

@@ -24,6 +24,10 @@ impl Collation {
             }
             Charset::None => has_bytes(text).then_some("binary")?,
             Charset::Database => Some(database).filter(|it| !it.is_empty())?,
+            Charset::DatabaseBinary => {
+                let (charset, _) = database.split_once('_')?;
+                return Some(Self(format!("{charset}_bin")));
+            }
             Charset::Written { charset, collation } => collation.as_ref().or(charset.as_ref())?,
         };
         Some(Self::named(name))

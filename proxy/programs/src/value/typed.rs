@@ -224,7 +224,7 @@ impl TypedValue {
         };
         let collation = match charset {
             Charset::Written { collation, .. } => collation.clone(),
-            Charset::None | Charset::Database => None,
+            Charset::None | Charset::Database | Charset::DatabaseBinary => None,
         };
         let json_type = JsonType::of(declared).filter(|_| !is_mariadb);
         Self { literal, kind, collation, json_type, unix_time }

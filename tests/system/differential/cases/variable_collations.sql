@@ -85,3 +85,12 @@ DROP DATABASE variables_raw;
 DROP DATABASE variables_bin;
 DROP DATABASE variables_latin1;
 DROP DATABASE variables_ci;
+
+-- Other spellings of types, and a collation that MySQL has no function for.
+CREATE DATABASE variables_padded COLLATE utf8mb4_unicode_ci;
+USE variables_padded;
+CREATE TABLE variables_padded.seen (id INT PRIMARY KEY, v VARBINARY(40), w VARCHAR(9) COLLATE utf8mb4_bin) /*!999999 SHARD BY HASH (id) */;
+CREATE PROCEDURE variables_padded.p(a VARCHAR(9) BINARY, b NVARCHAR(9), c NATIONAL CHAR(3), d CHAR(3) ASCII, e LONG VARCHAR, f VARCHAR(9) CHARACTER SET latin1 BINARY, g INT8 UNSIGNED, h CHARACTER VARYING(3), i DOUBLE PRECISION(5,2)) BEGIN DECLARE x VARCHAR(9) DEFAULT 'ß'; INSERT INTO seen VALUES (1, a = 'A', 'ss'), (2, CHARSET(b), 'ß'), (3, CONCAT(c, '|'), NULL), (4, d, NULL), (5, COLLATION(e), NULL), (6, COLLATION(f), NULL), (7, g, NULL), (8, CONCAT(h, '|'), NULL), (9, i, NULL), (10, COLLATION(a), NULL); INSERT INTO seen SELECT 20, COUNT(*), NULL FROM seen WHERE id < 3 AND x = 'ss'; INSERT INTO seen SELECT 21, COUNT(*), NULL FROM seen WHERE w = CONCAT(x, ''); UPDATE seen SET v = 'equal' WHERE id = 9 AND x IN ('ss', 'y'); END;
+CALL variables_padded.p('a', 'é', 'x ', 'é', 'e', 'f', 18446744073709551615, 'h ', 1.005);
+SELECT id, HEX(v) FROM variables_padded.seen ORDER BY id;
+DROP DATABASE variables_padded;

@@ -77,7 +77,7 @@ impl ProcedureDefinition {
             SqlError::not_supported(error.to_string(), "recreate it with a different sql_mode")
         })?;
         let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
-        let text = shardline_router::procedure::with_declared_types(text, mode, database, &catalog);
+        let text = with_declared_types(text, mode, database, &catalog);
         let database = catalog.databases.get(database);
         Ok(Self {
             procedure: exec.shared.programs.of(Routine::Procedure, &text, mode)?,
@@ -203,10 +203,8 @@ impl Session {
         })?;
         let clauses =
             Clauses::of(create.as_bytes(), mode).as_shown_in(&name.database, &self.exec.catalog());
-        let mut create = create.into_bytes();
-        if create.windows(7).any(|words| words.eq_ignore_ascii_case(b"TYPE OF")) {
-            create = with_declared_types(&create, mode, &name.database, &self.exec.catalog());
-        }
+        let catalog = self.exec.catalog();
+        let create = with_declared_types(create.as_bytes(), mode, &name.database, &catalog);
         Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
             procedure: self.exec.shared.programs.of(routine, &create, mode)?,

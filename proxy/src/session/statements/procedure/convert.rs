@@ -15,6 +15,7 @@ use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_model::{catalog::Column, sql::quote_identifier};
 use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
+    coercible,
     lexer::{Lexer, SqlMode, TokenKind},
     procedure::{
         Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide, with_digits,
@@ -157,6 +158,17 @@ impl Session {
     pub(crate) async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
         let sql_mode = if ignores_errors { "''".to_owned() } else { self.sql_mode_literal() };
         self.prepared_function(conversion_to(column.variable_type(), sql_mode)).await
+    }
+
+    /// Creates the functions with which a statement gives strings a collation.
+    pub(crate) async fn prepare_collations(&self, sql: &[u8]) {
+        for collation in coercible::collations_in(sql, self.exec.mode) {
+            let charset = coercible::charset_of(&collation);
+            let declared = format!("LONGTEXT CHARACTER SET {charset} COLLATE `{collation}`");
+            let function = coercible::function(&collation);
+            self.prepared_function(Conversion { function, ..conversion_to(declared, "''".into()) })
+                .await;
+        }
     }
 
     async fn prepared_function(&self, conversion: Conversion) -> String {
@@ -304,10 +316,16 @@ impl Session {
         let collation = &self.text_collation;
         let declared = match charset {
             Charset::Database if !collation.is_empty() => {
-                let charset = collation.split('_').next().unwrap_or(collation);
+                let charset = coercible::charset_of(collation);
                 format!("{text} CHARACTER SET {charset} COLLATE {collation}")
             }
-            Charset::Database | Charset::None | Charset::Written { .. } => text.clone(),
+            Charset::DatabaseBinary if !collation.is_empty() => {
+                format!("{text} CHARACTER SET {} BINARY", coercible::charset_of(collation))
+            }
+            Charset::Database
+            | Charset::DatabaseBinary
+            | Charset::None
+            | Charset::Written { .. } => text.clone(),
         };
         Some(conversion_to(declared, self.sql_mode_literal()))
     }
