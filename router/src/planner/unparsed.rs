@@ -202,6 +202,7 @@ fn candidates(context: &Context<'_>) -> CandidateTables {
         let Some(name) = pieces.identifier(index) else { continue };
         if let Some(table) =
             context.view.database.and_then(|d| find_table(context.catalog, d, &name))
+            && (table.column("next_not_cached_value").is_none() || names_object(pieces, index))
         {
             candidates.add(context, &table);
             candidates.view |= table.is_view() && !is_alias(pieces, index);
@@ -220,6 +221,13 @@ fn candidates(context: &Context<'_>) -> CandidateTables {
         candidates.view &= !called.has_own_views;
     }
     candidates
+}
+
+/// Whether an identifier names a table, or the sequence of a call. A sequence cannot be copied to where
+/// a statement runs, so a column must not be taken for one.
+fn names_object(pieces: &Pieces<'_>, index: usize) -> bool {
+    let calls = (0..index).filter_map(|at| sequence::SequenceCall::at(pieces, at));
+    calls.map(|call| call.pieces).chain(table_refs::tables(pieces)).any(|it| it.contains(&index))
 }
 
 /// Whether an identifier defines an alias or qualifies a column, instead of naming a table.

@@ -150,4 +150,12 @@ INSERT INTO ca_named (u) VALUES (3) ON DUPLICATE KEY UPDATE id = LAST_INSERT_ID(
 SELECT LAST_INSERT_ID();
 DROP TABLE ca_numbered, ca_named;
 #! mariadb
+CREATE TABLE ca_alike (id INT PRIMARY KEY, ca_down INT) /*!999999 SINGLE ON s2 */;
+#! mariadb
+INSERT INTO ca_alike VALUES (1, 7);
+#! mariadb
+SELECT GROUP_CONCAT(ca_down LIMIT 1) AS g, COLUMN_GET(COLUMN_CREATE('a', 1), 'a' AS INT) AS c FROM ca_alike;
+#! mariadb
+DROP TABLE ca_alike;
+#! mariadb
 DROP SEQUENCE ca_down;
