@@ -2,6 +2,7 @@
 //! settings of the session that created them. Every copy reads and creates them through this module.
 
 mod creation;
+mod parameters;
 mod read;
 
 pub use creation::{Creation, Destination};

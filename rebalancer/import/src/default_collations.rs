@@ -7,7 +7,7 @@ use crate::{
     objects::Object,
     server::Server,
 };
-use shardline_router::lexer::{TokenKind, Tokens};
+use shardline_router::lexer::{Lexer, TokenKind, Tokens, literal::unquote};
 use std::collections::BTreeMap;
 
 /// The character sets whose default collation depends on the version or on settings.
@@ -61,9 +61,10 @@ impl Dialect {
 }
 
 /// Returns the character sets of types, conversions and strings that have no collation, within at least
-/// `depth_min` parentheses.
+/// `depth_min` parentheses. The strings of a program with dynamic SQL are read as SQL too.
 fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let is_dynamic = (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE"]));
     let (mut found, mut depth) = (Vec::new(), 0_usize);
     for at in 1..tokens.len() {
         match tokens.kind(at) {
@@ -71,14 +72,27 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
             Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
             _ => {}
         }
-        let is_charset = is_any(at - 1, &["USING", "CHARSET"])
+        let is_charset = is_any(at - 1, &["USING", "CHARSET", "NAMES"])
             || (is_any(at - 1, &["SET"]) && is_any(at.wrapping_sub(2), &["CHARACTER", "CHAR"]));
         let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
         let is_collated =
             is_any(at + 1, &["COLLATE", "BINARY"]) || (is_closed && is_any(at + 2, &["COLLATE"]));
-        // MySQL prints an introducer for every string in a table's expressions.
+        if is_dynamic && tokens.kind(at) == Some(TokenKind::String) {
+            let text = unquote(tokens.text(at), tokens.mode);
+            let inner = Lexer::leading_tokens(&text, tokens.mode, usize::MAX);
+            found.extend(uncollated(&inner, 0));
+        }
+        // MySQL prints an introducer for every string in a table's expressions. Most meet a column.
+        let is_string =
+            |at: usize| matches!(tokens.kind(at), Some(TokenKind::String | TokenKind::Introducer));
+        let is_operator = |at: usize| {
+            is_any(at, &["LIKE", "REGEXP"]) || matches!(tokens.text(at), [b'<' | b'=' | b'>', ..])
+        };
+        let matters = depth_min == 0
+            || (is_operator(at + 2) && is_string(at + 3))
+            || (is_operator(at - 1) && is_string(at.wrapping_sub(2)));
         let introduced = match tokens.kind(at) {
-            Some(TokenKind::Introducer) if depth_min == 0 && !is_any(at + 2, &["COLLATE"]) => {
+            Some(TokenKind::Introducer) if matters && !is_any(at + 2, &["COLLATE"]) => {
                 &tokens.text(at)[1..]
             }
             Some(TokenKind::NationalString) if !is_any(at + 1, &["COLLATE"]) => b"utf8",
@@ -112,6 +126,11 @@ mod tests {
             found("SELECT _utf8mb4'a' = N'a', _utf16'a' COLLATE utf16_bin", 0),
             ["utf8mb4", "utf8mb3"]
         );
+        assert_eq!(found("BEGIN SET NAMES utf8mb4; END", 0), ["utf8mb4"]);
+        assert_eq!(found("PREPARE s FROM 'SELECT CONVERT(l USING utf16) = ?'", 0), ["utf16"]);
+        assert!(found("SELECT 'CONVERT(l USING utf16)'", 0).is_empty());
+        assert_eq!(found("CREATE TABLE t (a INT DEFAULT (_utf16'a' = 'A'))", 2), ["utf16"]);
+        assert!(found("CREATE TABLE t (a TEXT CHECK (a <> _utf8mb4''))", 2).is_empty());
         assert!(found("SELECT CONVERT(l USING utf8mb4) COLLATE utf8mb4_bin", 0).is_empty());
         assert!(found("DECLARE a TEXT CHARSET utf8mb4 BINARY; SET utf8mb4 = 1", 0).is_empty());
     }

@@ -1,11 +1,12 @@
-//! Edits a definition from one server so that another accepts it: its collations and SQL modes. No I/O.
+//! Edits a definition from one server so that another accepts it: its collations, SQL modes and
+//! regular expressions. No I/O.
 
 use crate::default_collations::ChangedDefaults;
 use shardline_binlog::Family;
 use shardline_codec::object::DefinitionEntry;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
 use shardline_syntax::ddl::splice;
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 /// Collations, each followed by those that replace it where it is unknown, closest first.
 const COLLATIONS: [&str; 9] = [
@@ -40,6 +41,26 @@ pub(crate) fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
     Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
 }
 
+/// MySQL prints `a REGEXP b` as `regexp_like(a,b)`, which MariaDB lacks. Returns the edits that undo that.
+fn as_regexp(tokens: &Tokens<'_>, at: usize) -> Option<[(Range<usize>, &'static str); 3]> {
+    let is_qualified = at > 0 && tokens.kind(at - 1) == Some(TokenKind::Dot);
+    let is_call = tokens.kind(at + 1) == Some(TokenKind::LeftParen) && !is_qualified;
+    (is_call && tokens.is_keyword(at, "REGEXP_LIKE")).then_some(())?;
+    let (mut depth, mut commas) = (0, Vec::new());
+    let close = (at + 1..tokens.len()).find(|index| {
+        match tokens[*index].kind {
+            TokenKind::LeftParen => depth += 1,
+            TokenKind::RightParen => depth -= 1,
+            TokenKind::Comma if depth == 1 => commas.push(*index),
+            _ => {}
+        }
+        depth == 0
+    })?;
+    let [comma] = commas[..] else { return None };
+    let edit = |(index, text): (usize, &'static str)| (tokens[index].span.range(), text);
+    Some([(at, "("), (comma, ") REGEXP ("), (close, "))")].map(edit))
+}
+
 impl Dialect {
     /// The server's own or closest collation; `None` if it has neither.
     pub(crate) fn collation<'n>(&self, name: &'n str) -> Option<&'n str> {
@@ -56,7 +77,7 @@ impl Dialect {
         one == other || !self.keeps_collations || COLLATIONS.iter().any(has_both)
     }
 
-    /// Replaces the collations that the server lacks.
+    /// Replaces the collations and functions that the server lacks.
     pub(crate) fn adapt(&self, sql: &str, sql_mode: &str) -> String {
         let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return sql.to_owned() };
         let mut edits = Vec::new();
@@ -64,6 +85,10 @@ impl Dialect {
             let word = &sql[token.span.range()];
             let other = word.starts_with("utf8").then(|| self.collation(word)).flatten();
             edits.extend(other.map(|other| (token.span.range(), other)));
+        }
+        if self.family == Family::Mariadb && !self.keeps_collations {
+            edits.extend((0..tokens.len()).filter_map(|at| as_regexp(&tokens, at)).flatten());
+            edits.sort_by_key(|(range, _)| range.start);
         }
         String::from_utf8_lossy(&splice(sql.as_bytes(), edits)).into_owned()
     }

@@ -297,17 +297,29 @@ async fn take_over(source: &mut Server, id: u32, databases: &[String]) -> Result
     let databases = shardline_router::utf8_literal(databases.join("/"));
     let lock =
         format!("CONCAT('shardline import {id} ', MD5(CONCAT(CURRENT_USER(), {databases})))");
-    let holder = source.value(&format!("SELECT IS_USED_LOCK({lock})")).await?;
-    if let Ok(holder) = holder.parse::<u64>() {
-        // ER_NO_SUCH_THREAD: it has just ended.
-        source
-            .run_unless(shardline_model::sql::kill_connection(holder).as_bytes(), &[1094])
-            .await?;
-    }
+    end_holder(source, &format!("SELECT IS_USED_LOCK({lock})")).await?;
+    // Earlier releases know only this name. A session of another cluster that has it too is marked.
+    let shared = format!("CONCAT('shardline import {id} ', MD5(CURRENT_USER()))");
+    let mark = |session: &str| format!("CONCAT('shardline import session ', {session})");
+    let holder = format!("IS_USED_LOCK({shared})");
+    let its_mark = mark(&format!("IFNULL({holder}, 0)"));
+    let unmarked = format!("SELECT IF(IS_FREE_LOCK({its_mark}), {holder}, NULL)");
+    let wait_s = if end_holder(source, &unmarked).await? { 10 } else { 0 };
+
+    let own = mark("CONNECTION_ID()");
+    source.run(format!("DO GET_LOCK({own}, 0), GET_LOCK({shared}, {wait_s})").as_bytes()).await?;
     match &*source.value(&format!("SELECT GET_LOCK({lock}, 10)")).await? {
         "1" => Ok(()),
         _ => Err(ImportError::Blocked(
             "another session of the import still writes to the old server".into(),
         )),
     }
+}
+
+/// Kills the session whose id the query returns. Returns whether there was one.
+async fn end_holder(source: &mut Server, query: &str) -> Result<bool> {
+    let Ok(holder) = source.value(query).await?.parse::<u64>() else { return Ok(false) };
+    // ER_NO_SUCH_THREAD: it has just ended.
+    source.run_unless(shardline_model::sql::kill_connection(holder).as_bytes(), &[1094]).await?;
+    Ok(true)
 }

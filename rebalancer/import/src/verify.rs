@@ -27,7 +27,7 @@ use shardline_replicate::{
         virtual_index::{REMEDY, find_local_index},
     },
 };
-use shardline_syntax::ddl::ShownTable;
+use shardline_syntax::ddl::{ElementKind, ShownTable};
 use std::{collections::BTreeSet, slice};
 
 /// With more differing rows than this in one chunk, none is locked, and a repair copies the table.
@@ -430,10 +430,11 @@ impl Link {
     }
 }
 
-/// A table's engine, and whether it is partitioned.
-fn storage(create: &str) -> (Option<String>, bool) {
+/// A table's engine, whether it is partitioned, and its application-time period.
+fn storage(create: &str) -> (Option<String>, bool, Vec<&str>) {
     let table = ShownTable::parse(create);
-    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned)
+    let periods = table.lines(|it| it.kind == ElementKind::ApplicationPeriod);
+    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned, periods)
 }
 
 /// Statements name indexes, in hints and in ALTER TABLE.

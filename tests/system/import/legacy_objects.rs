@@ -43,7 +43,7 @@ mod slow {
         source.run(&["CREATE DATABASE shop", create, owner[0], owner[1]]).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
         let cutover = "cutover 1 --old-server unchanged --yes";
-        for change in [
+        let changes = [
             "MODIFY s VARCHAR(9) COLLATE utf8mb4_bin",
             "ALTER d SET DEFAULT '2020-01-02'",
             "MODIFY fee INT AS (id * 3)",
@@ -51,7 +51,12 @@ mod slow {
             "DEFAULT COLLATE utf8mb4_unicode_ci",
             "PARTITION BY HASH (id)",
             "REMOVE PARTITIONING",
-        ] {
+        ];
+        let periods = ["ADD PERIOD FOR valid (since, until)", "DROP PERIOD FOR valid"];
+        let dates = "ALTER TABLE shop.t ADD since DATE NOT NULL DEFAULT '2020-01-01', \
+                     ADD until DATE NOT NULL DEFAULT '2021-01-01'";
+        source.run(&[dates]).await?;
+        for change in changes.into_iter().chain(periods.into_iter().filter(|_| !source.is_mysql)) {
             source.run(&["SET sql_log_bin = 0", &format!("ALTER TABLE shop.t {change}")]).await?;
             let refusal = import.ends_with(1, cutover).await.context(change)?;
             ensure!(refusal.contains("1 rows or definitions differ"), "{change}: {refusal}");

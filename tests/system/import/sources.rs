@@ -171,7 +171,14 @@ async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
         "CREATE TABLE parent (id INT PRIMARY KEY, f FLOAT, d DOUBLE)",
         "INSERT INTO parent VALUES (1, 1e-5, -1.2345678901234567e-14), (2, NULL, -1.2345678901234567e-300)",
         r"CREATE TABLE big (id INT PRIMARY KEY, city TEXT DEFAULT ('Zürich\\'), j JSON, u INT UNIQUE,
-          x VARBINARY(2) DEFAULT 0xff00, CHECK (id > 9) NOT ENFORCED)",
+          x VARBINARY(2) DEFAULT 0xff00, iban VARCHAR(34) CHECK (CONCAT(iban, '') REGEXP '^[A-Z]{2},?'),
+          CHECK (id > 9) NOT ENFORCED)",
+        // The parameter gets the collation of the default database.
+        "CREATE DATABASE other CHARACTER SET latin1",
+        "USE other",
+        "CREATE FUNCTION shop.bytes(n INT, s VARCHAR(9)) RETURNS INT DETERMINISTIC SQL SECURITY INVOKER \
+         RETURN LENGTH(s)",
+        "USE shop",
     ];
     sql::run(&mut old, &setup).await?;
     import.ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop"))).await?;
@@ -179,6 +186,12 @@ async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     let insert = r#"INSERT INTO shop.big (id, ignored, j) VALUES (1, 5, '{"b":1.50,"a":[]}')"#;
     sql::run(&mut cluster.connect().await?, &[insert]).await?;
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["UPDATE shop.big SET iban = 'DE89'"]).await?;
+    ensure!(sql::run(&mut client, &["UPDATE shop.big SET iban = '89'"]).await.is_err());
+    for mut side in [source.server.connect().await?, cluster.connect().await?] {
+        ensure!(sql::value(&mut side, "SELECT shop.bytes(0, 'é')").await? == "1");
+    }
     import.ends_with(0, "rollback 1 --yes").await?;
     ensure!(sql::value(&mut old, "SELECT city FROM big").await? == r"Zürich\");
 

@@ -67,6 +67,9 @@ pub async fn read<Q: Query>(
     let mut entry =
         DefinitionEntry { kind, database, name, settings: Some(settings), ..Default::default() };
     entry.set_statement(&create);
+    if matches!(&*entry.kind, "FUNCTION" | "PROCEDURE") {
+        super::parameters::declare_collations(server, &mut entry).await?;
+    }
     Ok(entry)
 }
 

@@ -46,7 +46,7 @@ impl Link {
     }
 
     /// Disables the events on the origin's `primary`. Returns the time at which the switch must be
-    /// given up, so that they are enabled again before the next one is due.
+    /// aborted, so that they are enabled again before the next one is due.
     pub(super) async fn pause_events(
         &mut self,
         primary: &mut Server,
@@ -202,7 +202,12 @@ async fn enabled_events(server: &mut Server, databases: &[String]) -> Result<Vec
             let mut every = None;
             if !unit.is_empty() {
                 let length = schedule::length_sql(&quote_string(value.trim_matches('\'')), &unit);
-                let length = server.value(&format!("SELECT {length}")).await?.parse().unwrap_or(1);
+                let length =
+                    server.value(&format!("SELECT {length}")).await?.parse().map_err(|_| {
+                        ImportError::Blocked(format!(
+                            "cannot read the period of event {database}.{name}; disable the event"
+                        ))
+                    })?;
                 every = Some(Interval { value, unit, length });
             }
             let (database, ends) = (database.clone(), Some(ends).filter(|it| !it.is_empty()));

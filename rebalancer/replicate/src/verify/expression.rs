@@ -18,6 +18,9 @@ enum Term {
 /// Describes the first generated column, default or CHECK constraint whose expressions differ. Versions
 /// print types, functions and parentheses differently, so those count only if both `have_same_version`.
 pub fn differing_expression(wanted: &str, found: &str, have_same_version: bool) -> Option<String> {
+    if wanted != found && [wanted, found].iter().any(|it| tokenize(it).is_none()) {
+        return Some("a definition that cannot be parsed".to_owned());
+    }
     let tables = [wanted, found].map(ShownTable::parse);
     let of_column = |table: &ShownTable<'_>, column: &Column| {
         let text = if have_same_version {

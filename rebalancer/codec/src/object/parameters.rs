@@ -1,0 +1,101 @@
+//! MySQL gives a routine's parameters the collation of the default database of the session that creates
+//! it, even if the routine is in another. `SHOW CREATE` does not tell.
+
+use super::DefinitionEntry;
+use crate::query::{Query, text};
+use shardline_binlog::literal;
+use shardline_lexer::{Lexer, SqlMode, TokenKind};
+
+/// The types that have a collation.
+const TYPES: [&str; 10] = [
+    "CHAR",
+    "CHARACTER",
+    "VARCHAR",
+    "TINYTEXT",
+    "TEXT",
+    "MEDIUMTEXT",
+    "LONGTEXT",
+    "LONG",
+    "ENUM",
+    "SET",
+];
+
+/// Adds a collation to each parameter that would get another one from its routine's database.
+pub(super) async fn declare_collations<Q: Query>(
+    server: &mut Q,
+    routine: &mut DefinitionEntry,
+) -> Result<(), Q::Error> {
+    let ends = uncollated(routine);
+    let Some(settings) = routine.settings.as_ref().filter(|_| !ends.is_empty()) else {
+        return Ok(());
+    };
+    let [database, name] =
+        [&routine.database, &routine.name].map(|it| literal::text("utf8mb4", it.as_bytes()));
+    let sql = format!(
+        "SELECT ordinal_position, character_set_name, collation_name FROM information_schema.parameters \
+         WHERE specific_schema = {database} AND specific_name = {name} AND routine_type = '{}' \
+         AND VERSION() NOT LIKE '%MariaDB%' AND collation_name IS NOT NULL ORDER BY 1 DESC",
+        routine.kind
+    );
+    let mut create = routine.statement();
+    for row in server.query(sql.as_bytes()).await? {
+        let [position, charset, collation] = [0, 1, 2].map(|at| text(&row, at));
+        let end = ends.iter().find(|(number, _)| number.to_string() == position);
+        if let Some((_, end)) = end.filter(|_| collation != settings.database_collation) {
+            let clause = format!(" CHARACTER SET {charset} COLLATE {collation}");
+            create.splice(*end..*end, clause.bytes());
+        }
+    }
+    routine.set_statement(&create);
+    Ok(())
+}
+
+/// Returns the position, from 1, and the last byte of each string parameter without attributes.
+fn uncollated(routine: &DefinitionEntry) -> Vec<(usize, usize)> {
+    let sql_mode = routine.settings.as_ref().map_or("", |it| &it.sql_mode);
+    let (create, mode) = (routine.statement(), SqlMode::default().changed_to(sql_mode));
+    let tokens = Lexer::leading_tokens(&create, mode.unwrap_or_default(), usize::MAX);
+    let Some(open) = routine.kind_token(&tokens).map(|at| at + 2) else { return Vec::new() };
+
+    let (mut found, mut depth, mut position) = (Vec::new(), 0, 1);
+    // The tokens of the current parameter that are not in its type's parentheses.
+    let mut words = Vec::new();
+    for at in open..tokens.len() {
+        let kind = tokens[at].kind;
+        if depth == 1 && matches!(kind, TokenKind::Comma | TokenKind::RightParen) {
+            let is_any = |at: &usize, all: &[&str]| all.iter().any(|it| tokens.is_keyword(*at, it));
+            let has_mode = words.first().is_some_and(|at| is_any(at, &["IN", "OUT", "INOUT"]));
+            let declared = words.get(1 + usize::from(has_mode)..).unwrap_or_default();
+            if let [first, rest @ ..] = declared
+                && is_any(first, &TYPES)
+                && rest.iter().all(|at| is_any(at, &["VARYING", "VARCHAR"]))
+            {
+                found.push((position, tokens[at - 1].span.range().end));
+            }
+            words.clear();
+            position += 1;
+        } else if depth == 1 && kind != TokenKind::LeftParen {
+            words.push(at);
+        }
+        depth += i32::from(kind == TokenKind::LeftParen) - i32::from(kind == TokenKind::RightParen);
+        if depth == 0 {
+            break;
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_string_parameters_without_attributes_are_found() {
+        let create = "CREATE PROCEDURE `p`(a INT, OUT text ENUM('a', ')') /* x */, c TEXT CHARSET \
+                      latin1, d CHAR(1) BINARY, e TEXT) SELECT f(x, y TEXT)";
+        let (kind, create) = ("PROCEDURE".to_owned(), create.to_owned());
+        let routine = DefinitionEntry { kind, create: create.clone(), ..Default::default() };
+        let end = |part: &str| create.find(part).unwrap() + part.len();
+        assert_eq!(uncollated(&routine), [(2, end("')')")), (5, end("e TEXT"))]);
+    }
+}
