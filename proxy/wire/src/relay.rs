@@ -409,10 +409,8 @@ impl ResponseTracker {
             return self.error(payload);
         }
         self.eof(payload)?;
-        if self.end.status.contains(Status::CURSOR_EXISTS) {
-            self.end.kind = EndKind::RowsEnd;
-            return Ok(self.after_result());
-        }
+        // Rows follow even with CURSOR_EXISTS, which MariaDB sets after a stored program's FETCH. No
+        // request to a server opens a cursor.
         Ok(ExpectedPacket::Row)
     }
 

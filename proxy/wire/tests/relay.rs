@@ -243,12 +243,10 @@ fn other_shapes() {
 }
 
 #[test]
-fn an_open_cursor_ends_the_response() {
-    let status = Status::AUTOCOMMIT | Status::CURSOR_EXISTS;
+fn rows_follow_columns_that_report_a_cursor() {
     let mut writer = Writer::new(OLD);
     writer.put(|out| lenenc::put_integer(out, 1));
-    writer.definitions(1, status);
-    let whole = writer.out.len();
-    let found = follow(&writer.out, RequestKind::Query, OLD, EndPacket::Forward, 1).unwrap();
-    assert_eq!((found.0, found.1.status), (whole, status));
+    writer.definitions(1, Status::AUTOCOMMIT | Status::CURSOR_EXISTS);
+    let mut tracker = ResponseTracker::new(RequestKind::Query, OLD, EndPacket::Forward);
+    assert!(!tracker.feed(&writer.out).unwrap().complete);
 }
