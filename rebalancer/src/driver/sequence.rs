@@ -60,7 +60,10 @@ pub(super) async fn advance(
             let group = catalog.groups.get(&sharding.group);
             group.into_iter().flat_map(|it| it.placement.shards()).collect()
         }
-        // The cluster's sequence stays in use, or the shard has had every row.
+        (TableKind::Broadcast, TableKind::Single { .. }) => {
+            catalog.shards.keys().copied().collect()
+        }
+        // The cluster's sequence stays in use.
         (TableKind::Sharded(_) | TableKind::Broadcast, _) => return Ok(()),
     };
     let table = catalog.table_by_id(one.table).ok_or("the table no longer exists")?;
@@ -78,7 +81,15 @@ pub(super) async fn advance(
         });
     }
     let all = try_join_all(reads).await.map_err(|error| error.to_string())?;
-    let Some(used) = all.iter().map(|it| it.used).max().filter(|it| *it > 0) else { return Ok(()) };
+    let mut used = all.iter().map(|it| it.used).max().unwrap_or(0);
+    if !matches!(before, TableKind::Single { .. }) {
+        // A row may have been deleted before the table came to these shards.
+        let next = driver.meta.reserve(one.table, 0, None).await.map_err(|it| it.to_string())?;
+        used = used.max(next.start.saturating_sub(1));
+    }
+    if used == 0 {
+        return Ok(());
+    }
 
     let TableKind::Single { shard } = afterwards else {
         let reserved = driver.meta.reserve(one.table, 1, Some(used)).await;

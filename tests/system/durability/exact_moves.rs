@@ -123,6 +123,19 @@ async fn a_resharded_table_reuses_no_deleted_id() -> Result<()> {
         sql::run(&mut client, &steps).await?;
         ensure!(client.last_insert_id() > Some(id), "{sharding}: {:?}", client.last_insert_id());
     }
+    // Only the cluster's sequence remembers the id when the table comes to s2.
+    for (id, sharding) in [(40_000, "BROADCAST"), (50_000, split)] {
+        let steps = [
+            "ALTER TABLE d.t SINGLE ON s1",
+            &format!("INSERT INTO d.t VALUES ({id})"),
+            &format!("DELETE FROM d.t WHERE id = {id}"),
+            &format!("ALTER TABLE d.t {}", sharding.replace("s1", "s2")),
+            "ALTER TABLE d.t SINGLE ON s2",
+            "INSERT INTO d.t VALUES (NULL)",
+        ];
+        sql::run(&mut client, &steps).await?;
+        ensure!(client.last_insert_id() > Some(id), "{sharding}: {:?}", client.last_insert_id());
+    }
     Ok(())
 }
 
