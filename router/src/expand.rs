@@ -150,7 +150,7 @@ fn select_of(view: &Table, reading: &InlineContext<'_>, depth: usize) -> Result<
     let inner = InlineContext { database: None, mode, ..*reading };
     let select = collations::with_own_collation(select.into_bytes(), view, reading);
     let written = inline_recursively(&select, &inner, depth + 1)?;
-    let select = with_plain_strings(&written.unwrap_or(select), reading.mode);
+    let select = definition::with_portable_strings(&written.unwrap_or(select), reading.mode);
     let select = definition::with_empty_strings(select, reading.mode);
     match view.definer.as_ref().and_then(Definer::runs_as) {
         // MariaDB runs the view with that role, and with no user.

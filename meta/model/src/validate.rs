@@ -51,6 +51,12 @@ pub(crate) fn definition(table: &Table) -> Result<(), ChangeError> {
         if key.columns.is_empty() {
             return wrong(format!("unique key '{}' has no columns", key.name));
         }
+        if key.columns.iter().any(String::is_empty) {
+            return wrong(format!(
+                "unique key '{}' has an expression; put that in a generated column, and index the column",
+                key.name
+            ));
+        }
         if let Some(column) = key.columns.iter().find(|name| table.column(name).is_none()) {
             return wrong(format!(
                 "unique key '{}' refers to column '{column}', which does not exist",

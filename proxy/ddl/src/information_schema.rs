@@ -67,6 +67,16 @@ pub fn collation_sql(database: &str) -> String {
     )
 }
 
+/// The query for the `collation_connection` that a view was created with, in any result character set.
+pub fn view_collation_sql(database: &str, view: &str) -> String {
+    format!(
+        "SELECT CAST(collation_connection AS BINARY) FROM information_schema.views \
+         WHERE table_schema = {} AND table_name = {} LIMIT 1",
+        utf8_literal(database),
+        utf8_literal(view)
+    )
+}
+
 /// Builds a definition from the rows of both queries; `None` if the table does not exist.
 pub fn definition(columns: Vec<TextRow>, keys: Vec<TextRow>) -> Option<Definition> {
     if columns.is_empty() {

@@ -28,6 +28,7 @@ const PARSING: &[&str] = &[
     "FORMAT",
     "FROM_UNIXTIME",
     "GET_FORMAT",
+    "JSON_VALUE",
     "NAME_CONST",
     "STR_TO_DATE",
     "SUBTIME",
@@ -137,7 +138,9 @@ impl Finder<'_> {
         let of_column = |column: Option<&Column>| {
             // A comparison converts the string to the type of any column.
             let is_compared = self.open.last().is_some_and(|it| it.is_predicate);
-            let has_column = column.is_some_and(|it| is_compared || it.collation.is_some());
+            let has_column = column.is_some_and(|it| {
+                is_compared || it.collation.is_some() || it.type_name() == "json"
+            });
             Operands { strings: Vec::new(), has_column }
         };
         match expr {
@@ -216,8 +219,7 @@ fn is_named(expr: &Expr, names: &[&str]) -> bool {
 }
 
 fn is_parsing(expr: &Expr) -> bool {
-    is_named(expr, PARSING)
-        || name_of(expr).is_some_and(|it| it.starts_with("JSON_") || it.starts_with("ST_"))
+    is_named(expr, PARSING) || name_of(expr).is_some_and(|it| it.starts_with("ST_"))
 }
 
 fn is_predicate(expr: &Expr) -> bool {

@@ -49,22 +49,31 @@ pub(crate) fn select(definition: &str) -> String {
     definition.get(..bytes).unwrap_or(definition).trim_end().to_owned()
 }
 
-/// Writes the strings that had no introducer without one, where `mode` allows. They then have the same
-/// collation as the ASCII strings that they are compared or combined with.
+/// Writes the strings that had no introducer without one, for the session that creates the view. They
+/// then have its collation.
 pub fn with_plain_strings(definition: &[u8], mode: SqlMode) -> Vec<u8> {
-    let tokens = Lexer::tokenize(definition, SqlMode::default()).ok().filter(|_| mode.utf8);
-    let Some(tokens) = tokens else { return definition.to_vec() };
+    without_introducers(definition, mode, |_| true)
+}
+
+/// The same for any session that reads the view. It may use utf8mb3, or other escapes.
+pub(crate) fn with_portable_strings(definition: &[u8], mode: SqlMode) -> Vec<u8> {
+    without_introducers(definition, mode, |it| it.len_utf8() < 4 && it != '\\' && it != '\0')
+}
+
+fn without_introducers(definition: &[u8], mode: SqlMode, is_allowed: fn(char) -> bool) -> Vec<u8> {
+    let Ok(tokens) = Lexer::tokenize(definition, SqlMode::default()) else {
+        return definition.to_vec();
+    };
     let edit = |at: usize| {
         let digits = tokens.text(at).strip_prefix(b"x'")?.strip_suffix(b"'")?;
         let is_ours = tokens.kind(at - 1) == Some(TokenKind::Introducer)
             && tokens.text(at - 1) == b"_utf8mb4";
         let value = String::from_utf8(HEXLOWER.decode(digits).ok()?).ok()?;
-        // The session may use utf8mb3, or other escapes.
-        let is_portable = value.chars().all(|it| it.len_utf8() < 4 && it != '\\' && it != '\0');
+        let is_writable = (mode.utf8 || value.is_ascii()) && value.chars().all(is_allowed);
         let mut text = Vec::new();
-        write_string(value.as_bytes(), true, &mut text);
+        write_string(value.as_bytes(), mode.no_backslash_escapes, &mut text);
         let range = tokens[at - 1].span.range().start..tokens[at].span.range().end;
-        (is_ours && is_portable && !value.is_ascii()).then_some((range, text))
+        (is_ours && is_writable && !value.is_empty()).then_some((range, text))
     };
     shardline_syntax::ddl::splice(definition, Vec::from_iter((1..tokens.len()).filter_map(edit)))
 }

@@ -151,7 +151,7 @@ impl VariableType {
         }
         let first = cursor.index;
         let synonym = SYNONYMS.iter().find(|(words, ..)| cursor.accept(words));
-        let word = synonym.map_or_else(
+        let mut word = synonym.map_or_else(
             || String::from_utf8_lossy(cursor.tokens.text(first)).to_ascii_uppercase(),
             |(_, name, _)| (*name).to_owned(),
         );
@@ -182,6 +182,8 @@ impl VariableType {
                 collation = cursor.name_or_string();
             } else if cursor.accept("BINARY") {
                 (is_binary, is_abbreviated) = (true, true);
+            } else if cursor.accept("BYTE") {
+                charset = Some("binary".to_owned());
             } else if cursor.accept("ASCII") {
                 (charset, is_abbreviated) = (Some("latin1".to_owned()), true);
             } else if cursor.accept("UNICODE") {
@@ -189,6 +191,14 @@ impl VariableType {
             } else if !cursor.accept("SIGNED") {
                 return Err(refused(&String::from_utf8_lossy(cursor.source(first)), cursor));
             }
+        }
+        let is_bytes = |name: &Option<String>| {
+            name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case("binary"))
+        };
+        if (is_bytes(&charset) || is_bytes(&collation)) && !matches!(&*word, "ENUM" | "SET") {
+            word =
+                word.replace("CHARACTER", "CHAR").replace("CHAR", "BINARY").replace("TEXT", "BLOB");
+            (charset, collation, is_abbreviated) = (None, None, true);
         }
         if is_binary && collation.is_none() {
             collation = charset.as_ref().map(|it| format!("{it}_bin"));

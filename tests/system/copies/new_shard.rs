@@ -59,3 +59,17 @@ async fn a_new_shard_misses_no_concurrent_schema_change() -> Result<()> {
     assert_eq!(show("s1").await?, show("s2").await?);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_shard_gets_a_view_that_needs_its_own_collation() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let names = "SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci";
+    let view =
+        r"CREATE VIEW d.v AS SELECT DAYNAME('2024-01-01') = 'monday' AS a, 'A\\B' = 'a\\b' AS b";
+    sql::run(&mut cluster.connect().await?, &[names, "CREATE DATABASE d", view]).await?;
+    ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await?;
+    let mut shard = cluster.connect_shard("s2").await?;
+    sql::run(&mut shard, &[names]).await?;
+    assert_eq!(sql::rows(&mut shard, "SELECT * FROM d.v").await?, [["1", "1"]]);
+    Ok(())
+}

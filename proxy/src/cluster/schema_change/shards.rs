@@ -222,6 +222,16 @@ async fn look(
                     Err(error) if error.number() == Some(WRONG_MERGE_TABLE) => {
                         Some("MERGE".to_owned())
                     }
+                    // MariaDB prints some views only in the collation that they were created with.
+                    Err(error) if error.number().is_some_and(|it| ILLEGAL_MIX.contains(&it)) => {
+                        let sql = format!(
+                            "SELECT view_definition FROM information_schema.views \
+                             WHERE table_schema = {} AND table_name = {}",
+                            utf8_literal(database),
+                            utf8_literal(name)
+                        );
+                        first_text(&connection.query(&sql).await?, 0)
+                    }
                     Err(error) => return Err(error),
                 }
             }
@@ -232,6 +242,8 @@ async fn look(
     Ok(number)
 }
 
+/// The errors "Illegal mix of collations", for two, three and more operands.
+const ILLEGAL_MIX: [u16; 3] = [1267, 1270, 1271];
 /// ER_BAD_DB_ERROR.
 const UNKNOWN_DATABASE: u16 = 1049;
 /// Error numbers for a missing table or database.

@@ -89,7 +89,7 @@ impl Executor {
             shown = self.fill_groups(groups, scratch).await?;
         }
         self.finish_filling(scratch).await?;
-        scratch.derive(plan, &self.state_without_transaction()).await?;
+        scratch.derive(plan, &self.state_without_transaction(), self.mode).await?;
         Ok(shown)
     }
 

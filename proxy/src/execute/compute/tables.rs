@@ -4,16 +4,27 @@
 
 use super::scratch::{ComputeConnection, unset};
 use crate::{
-    cluster::{exact_definition, schema::full_name},
+    cluster::{
+        exact_definition,
+        schema::{full_name, texts},
+    },
     error::{
         SqlError,
         failure::{Failure, server_error},
     },
 };
-use shardline_backend::{BackendError, TextLimits, state::SessionState};
+use shardline_backend::{
+    BackendError, TextLimits,
+    state::{Names, SessionState},
+};
 use shardline_compute::definition;
+use shardline_ddl::information_schema::view_collation_sql;
 use shardline_model::{global_index::GlobalIndex, sql::quote_identifier};
-use shardline_router::plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName};
+use shardline_router::{
+    expand::with_plain_strings,
+    lexer::SqlMode,
+    plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName},
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -265,6 +276,7 @@ impl ComputeConnection {
         &mut self,
         plan: &Compute,
         session: &SessionState,
+        mode: SqlMode,
     ) -> Result<(), Failure> {
         if let Some(apart) = plan.apart.as_ref().filter(|_| self.reads_once()) {
             for (fetch, copy) in &apart.copies {
@@ -272,11 +284,17 @@ impl ComputeConnection {
             }
         }
         for (view, select) in &plan.views {
-            // IGNORE: what is a warning in a query would be an error when storing its rows.
-            let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS {select}", full_name(view));
+            // The view's strings have the collation that it was created with.
+            let found = self.query(&view_collation_sql(&view.database, &view.table)).await?;
+            let (names, own) = (session.names(), texts(found).concat().pop().flatten());
+            let names =
+                Names::new("utf8mb4", names.results(), own.as_deref().unwrap_or(names.collation()));
             let mut making = session.clone();
-            making.set_names(session.names().with_utf8_client());
-            self.make_in_session(view, make.as_bytes(), &making).await?;
+            making.set_names(names.map_err(|error| SqlError::internal(error.to_string()))?);
+            let select = with_plain_strings(select.as_bytes(), SqlMode { utf8: true, ..mode });
+            // IGNORE: what is a warning in a query would be an error when storing its rows.
+            let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS ", full_name(view));
+            self.make_in_session(view, &[make.as_bytes(), &select].concat(), &making).await?;
             self.prepare_to_fill(plan, session)?;
         }
         Ok(())

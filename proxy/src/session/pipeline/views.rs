@@ -6,11 +6,11 @@ use crate::{
     execute::statement::Statement,
     session::Session,
 };
+use shardline_ddl::information_schema::view_collation_sql;
 use shardline_model::catalog::{Catalog, Table};
 use shardline_router::{
     expand::{self, InlineContext, ViewCollations},
     lexer::Lexer,
-    utf8_literal,
 };
 use std::{sync::Arc, time::Instant};
 
@@ -92,12 +92,7 @@ impl Session {
         if let Some(known) = shared.memos.view_collations.get(version, &view.id) {
             return Ok(Some(known));
         }
-        let sql = format!(
-            "SELECT CAST(collation_connection AS BINARY) FROM information_schema.views \
-             WHERE table_schema = {} AND table_name = {} LIMIT 1",
-            utf8_literal(&view.database),
-            utf8_literal(&view.name)
-        );
+        let sql = view_collation_sql(&view.database, &view.name);
         let found = self.query_any_shard(sql.as_bytes()).await?.rows.concat().pop().flatten();
         let collation = found.map(|it| String::from_utf8_lossy(&it).into_owned());
         if let Some(collation) = &collation {

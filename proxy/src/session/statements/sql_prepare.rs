@@ -131,11 +131,12 @@ impl Session {
                 literal.to_owned()
             }
             Argument::Expression(text) => {
-                let value = self.value_of_expression(text).await?;
-                if is_uncoerced && mode.is_mariadb() && value.compared().is_none() {
+                let query = as_query(text.as_bytes(), mode);
+                let value = Box::pin(self.exact_value(&query)).await?;
+                if is_uncoerced && mode.is_mariadb() && value.is_text() {
                     own = Box::pin(self.collation_of(text.as_bytes())).await?;
                 }
-                value.literal()
+                value.collated(None).user_variable().as_str().to_owned()
             }
         };
         let (literal, connection) = (as_parameter(&literal), self.exec.state.names().collation());

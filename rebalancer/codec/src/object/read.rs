@@ -1,7 +1,7 @@
 //! Lists objects, and reads one from `SHOW CREATE`.
 
 use super::{DefinitionEntry, ObjectSettings};
-use crate::query::{Query, bytes};
+use crate::query::{self, Query, Row, bytes};
 use shardline_binlog::literal;
 use shardline_model::sql::{quote_qualified, quote_string};
 
@@ -50,7 +50,11 @@ pub async fn read<Q: Query>(
     name: &str,
 ) -> Result<DefinitionEntry, Q::Error> {
     let show = format!("SHOW CREATE {kind} {}", quote_qualified(database, name));
-    let mut values = server.query(show.as_bytes()).await?.concat().into_iter().skip(1);
+    let shown = match kind {
+        "VIEW" => show_view(server, &show, database, name).await?,
+        _ => server.query(show.as_bytes()).await?,
+    };
+    let mut values = shown.concat().into_iter().skip(1);
     let mut next = |is_shown: bool| is_shown.then(|| values.next()?).flatten().unwrap_or_default();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let sql_mode = text(&next(!matches!(kind, "VIEW" | "SEQUENCE")));
@@ -71,6 +75,30 @@ pub async fn read<Q: Query>(
         super::parameters::declare_collations(server, &mut entry).await?;
     }
     Ok(entry)
+}
+
+/// MariaDB resolves a view's expressions to print it. Functions such as `DATE_FORMAT()` then have the
+/// session's collation, which must not conflict with that of the view's strings.
+async fn show_view<Q: Query>(
+    server: &mut Q,
+    show: &str,
+    database: &str,
+    name: &str,
+) -> Result<Vec<Row>, Q::Error> {
+    let [database, name] = [database, name].map(|it| literal::text("utf8mb4", it.as_bytes()));
+    let sql = format!(
+        "SELECT collation_connection, @@collation_connection FROM information_schema.views \
+         WHERE table_schema = {database} AND table_name = {name} AND collation_connection LIKE 'utf8mb4%'"
+    );
+    let row = server.query(sql.as_bytes()).await?.pop().unwrap_or_default();
+    let [own, session] = [0, 1].map(|at| quote_string(&query::text(&row, at)));
+    if own == session {
+        return server.query(show.as_bytes()).await;
+    }
+    server.query(format!("SET collation_connection = {own}").as_bytes()).await?;
+    let shown = server.query(show.as_bytes()).await;
+    server.query(format!("SET collation_connection = {session}").as_bytes()).await?;
+    shown
 }
 
 /// A server prints a routine's name and comment, and an event's name, in UTF-8 with backslash escapes, whatever the

@@ -9,6 +9,11 @@ CREATE VIEW exact AS SELECT id, amount, IF(amount > 0, 'C', 'c') AS side, CASE c
 CREATE VIEW exact_sums AS SELECT IF(amount > 0, 'C', 'c') AS side, SUM(amount) AS total, GROUP_CONCAT(DISTINCT IF(id > 2, 'a', 'A') ORDER BY IF(id > 2, 'a', 'A') SEPARATOR '-') AS letters FROM entry WHERE ci LIKE 'c%' ESCAPE '!' OR old IN ('x', 'Y') GROUP BY 1;
 CREATE VIEW exact_union AS SELECT 'a' AS word FROM entry UNION SELECT 'A' FROM entry;
 CREATE VIEW exact_filter AS SELECT id FROM entry WHERE IF(amount > 0, 'C', 'c') IN ('c', 'x') AND LOCATE('A', 'a') = 0;
+CREATE VIEW exact_escapes AS SELECT id, 'App\\Models' AS class, 'O''Neil' AS owner, '😀' AS face, JSON_OBJECT('n', 'Credit') AS document FROM entry;
+SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci;
+CREATE VIEW dated AS SELECT id, 'App\\Models' AS class FROM entry WHERE DATE_FORMAT(day, '%Y') = '2020';
+SELECT id FROM dated WHERE class = 'app\\models' ORDER BY id;
+SELECT id FROM dated WHERE class = 'app\\models' AND id = 1;
 SET NAMES latin1;
 CREATE VIEW western AS SELECT id, IF(amount > 0, 'C', 'c ') AS side, CHARSET('a') AS own FROM entry;
 SET NAMES latin1 COLLATE latin1_general_cs;
@@ -25,6 +30,10 @@ SELECT side, SUM(amount) FROM exact GROUP BY side ORDER BY side;
 SELECT DISTINCT label FROM exact ORDER BY label;
 SELECT MIN(side), MAX(side), COUNT(DISTINCT side) FROM exact;
 SELECT v.id, e.id FROM exact v JOIN entry e ON e.ci = v.side ORDER BY 1, 2;
+SELECT id, COLLATION(class), COLLATION(owner), COLLATION(face), document LIKE '%credit%' FROM exact_escapes ORDER BY id;
+CREATE FUNCTION described() RETURNS VARCHAR(99) READS SQL DATA RETURN (SELECT CONCAT(COLLATION(class), COLLATION(owner), COLLATION(face), class, HEX(face)) FROM exact_escapes WHERE id = 1);
+SELECT described();
+DROP FUNCTION described;
 SELECT * FROM exact_sums ORDER BY side;
 SELECT * FROM exact_union ORDER BY word;
 SELECT * FROM exact_filter ORDER BY id;
@@ -59,5 +68,11 @@ CALL compares();
 SELECT id, amount FROM entry ORDER BY id;
 #! mariadb
 DROP PROCEDURE compares;
-DROP VIEW nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
+#! mariadb
+CREATE PROCEDURE passes() BEGIN DECLARE v FLOAT DEFAULT 1 / 3; EXECUTE IMMEDIATE 'SELECT ? + 0e0 AS third FROM entry WHERE id < 3' USING v; END;
+#! mariadb
+CALL passes();
+#! mariadb
+DROP PROCEDURE passes;
+DROP VIEW dated, exact_escapes, nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
 DROP TABLE entry;

@@ -93,4 +93,11 @@ CREATE TABLE variables_padded.seen (id INT PRIMARY KEY, v VARBINARY(40), w VARCH
 CREATE PROCEDURE variables_padded.p(a VARCHAR(9) BINARY, b NVARCHAR(9), c NATIONAL CHAR(3), d CHAR(3) ASCII, e LONG VARCHAR, f VARCHAR(9) CHARACTER SET latin1 BINARY, g INT8 UNSIGNED, h CHARACTER VARYING(3), i DOUBLE PRECISION(5,2)) BEGIN DECLARE x VARCHAR(9) DEFAULT 'ß'; INSERT INTO seen VALUES (1, a = 'A', 'ss'), (2, CHARSET(b), 'ß'), (3, CONCAT(c, '|'), NULL), (4, d, NULL), (5, COLLATION(e), NULL), (6, COLLATION(f), NULL), (7, g, NULL), (8, CONCAT(h, '|'), NULL), (9, i, NULL), (10, COLLATION(a), NULL); INSERT INTO seen SELECT 20, COUNT(*), NULL FROM seen WHERE id < 3 AND x = 'ss'; INSERT INTO seen SELECT 21, COUNT(*), NULL FROM seen WHERE w = CONCAT(x, ''); UPDATE seen SET v = 'equal' WHERE id = 9 AND x IN ('ss', 'y'); END;
 CALL variables_padded.p('a', 'é', 'x ', 'é', 'e', 'f', 18446744073709551615, 'h ', 1.005);
 SELECT id, HEX(v) FROM variables_padded.seen ORDER BY id;
+CREATE TABLE variables_padded.western (id INT PRIMARY KEY, s VARCHAR(9) CHARACTER SET latin1) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO variables_padded.western VALUES (1, 'é');
+CREATE PROCEDURE variables_padded.bytes() BEGIN DECLARE v VARCHAR(9) CHARSET binary; DECLARE c CHAR(2) BYTE; SELECT MAX(s), MAX(s) INTO v, c FROM western; SELECT HEX(v) AS v, HEX(c) AS c; END;
+CALL variables_padded.bytes();
+-- One shard runs this body. MariaDB reports an open cursor in the result that follows a FETCH.
+CREATE PROCEDURE variables_padded.fetches() BEGIN DECLARE v VARCHAR(9); DECLARE c CURSOR FOR SELECT s FROM western WHERE id = 1; OPEN c; FETCH c INTO v; CLOSE c; SELECT v; END;
+CALL variables_padded.fetches();
 DROP DATABASE variables_padded;

@@ -287,7 +287,9 @@ pub(super) async fn dry_run_view(
         let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
         let unmoded = exec.state.set_variable("sql_mode", no_mode);
         unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
-        exec.state.set_names(shardline_backend::state::Names::utf8mb4());
+        // MariaDB resolves the view's expressions, which needs the collation that it was created with.
+        let names = exec.state.names().in_utf8();
+        exec.state.set_names(names);
         // MySQL omits the default database from qualified names.
         exec.state.set_database(Some(OWN_SCHEMA));
         let sql = format!("SHOW CREATE VIEW {}", crate::cluster::schema::full_name(&copy));

@@ -316,7 +316,7 @@ impl Session {
     }
 
     /// Runs a scalar query whose value may be stored.
-    pub(super) async fn exact_value(
+    pub(crate) async fn exact_value(
         &mut self,
         sql: &[u8],
     ) -> Result<TypedValue, ProcedureStepError> {
