@@ -67,6 +67,10 @@ pub fn with_collation(
     mode: SqlMode,
 ) -> Option<Vec<u8>> {
     let (charset, bytes) = read(literal)?;
+    let collation = match mode.is_mariadb() && bytes.is_ascii() && !is_default(collation, mode) {
+        true => yielding(collation, connection),
+        false => collation,
+    };
     let (wanted, digits) = (charset_of(collation), HEXUPPER.encode(&bytes));
     let text = str::from_utf8(&bytes).ok().filter(|_| charset == "utf8mb4");
     let fits = text.is_some_and(|text| match wanted {
@@ -90,6 +94,22 @@ pub fn with_collation(
         sql.extend(call.into_bytes());
     }
     Some(sql)
+}
+
+/// An ASCII literal yields to the strings of a connection with a larger character set. MariaDB knows that
+/// a function returns only ASCII if that is its character set, so a similar collation of that stands in.
+fn yielding<'c>(collation: &'c str, connection: &str) -> &'c str {
+    let rank = |collation: &str| match charset_of(collation) {
+        "utf8mb4" | "ucs2" | "utf16" | "utf16le" | "utf32" => 2,
+        "utf8mb3" => 1,
+        _ => 0,
+    };
+    match (collation.ends_with("_ci"), connection.ends_with("_ci")) {
+        _ if rank(collation) >= rank(connection) => collation,
+        (true, true) => collation,
+        (true, false) => "ascii_general_ci",
+        (false, _) => "ascii_bin",
+    }
 }
 
 /// Returns a literal's character set and bytes.

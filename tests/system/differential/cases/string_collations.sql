@@ -18,7 +18,17 @@ SET NAMES latin1;
 CREATE VIEW western AS SELECT id, IF(amount > 0, 'C', 'c ') AS side, CHARSET('a') AS own FROM entry;
 SET NAMES latin1 COLLATE latin1_general_cs;
 CREATE VIEW western_cased AS SELECT id, IF(amount > 0, 'C', 'c') AS side FROM entry;
+SET NAMES utf8mb3 COLLATE utf8mb3_bin;
+CREATE VIEW narrow AS SELECT id, IF(amount > 0, 'C', 'c') AS side FROM entry;
 SET NAMES utf8mb4;
+SET collation_connection = latin1_german2_ci;
+CREATE VIEW german AS SELECT id, IF(amount > 0, 'Süd', 'Nord') = 'Sued' AS is_south FROM entry;
+SELECT * FROM german ORDER BY id;
+SET NAMES utf8mb4;
+SELECT * FROM german ORDER BY id;
+SELECT id FROM narrow WHERE side = 'c' ORDER BY id;
+SELECT id FROM western_cased WHERE side IN ('c', 'x') ORDER BY id;
+SELECT side, COUNT(*) FROM narrow GROUP BY side ORDER BY side;
 CREATE VIEW lenient AS SELECT id, IF(amount > 0, 'C', 'c') AS side, 'a' = 'A' AS same FROM entry;
 CREATE VIEW nested AS SELECT id, side = 'C' AS is_credit, IF(side = 'c', 'd', 'D') AS other FROM exact;
 
@@ -74,5 +84,5 @@ CREATE PROCEDURE passes() BEGIN DECLARE v FLOAT DEFAULT 1 / 3; EXECUTE IMMEDIATE
 CALL passes();
 #! mariadb
 DROP PROCEDURE passes;
-DROP VIEW dated, exact_escapes, nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
+DROP VIEW german, narrow, dated, exact_escapes, nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
 DROP TABLE entry;

@@ -261,6 +261,14 @@ pub(super) async fn create_statement(
     Ok(found.ok_or_else(|| SqlError::not_supported(reason, "SET NAMES utf8mb4 first"))?.to_vec())
 }
 
+/// The output of SHOW CREATE VIEW.
+pub(super) struct ShownView {
+    /// With its strings in UTF-8, for the session that creates it.
+    pub(super) plain: String,
+    /// With its strings in the character set of that session's connection, for any other.
+    pub(super) encoded: String,
+}
+
 /// Dry-runs a CREATE VIEW. Returns the view's columns and its SHOW CREATE VIEW output.
 ///
 /// # Errors
@@ -270,7 +278,7 @@ pub(super) async fn dry_run_view(
     shard: ShardId,
     view: &TableName,
     body: &str,
-) -> Result<(Definition, String), Failure> {
+) -> Result<(Definition, ShownView), Failure> {
     let copy = copy(exec, "view");
     let create = format!("CREATE VIEW {} {body}", crate::cluster::schema::full_name(&copy));
     let made = async |exec: &mut Executor| {
@@ -297,8 +305,10 @@ pub(super) async fn dry_run_view(
         let text = shown
             .and_then(|it| stored_text::with_exact_strings(&it, "utf8mb4", SqlMode::default()));
         let text = text.ok_or_else(|| SqlError::no_such_table(&copy.database, &copy.table))?;
-        let text = with_strings_in(exec, shard, text, &charset).await?;
-        Ok((definition, String::from_utf8_lossy(&text).into_owned()))
+        let encoded = with_strings_in(exec, shard, text.clone(), &charset).await?;
+        let plain = if charset == "binary" { &encoded } else { &text };
+        let [plain, encoded] = [plain, &encoded].map(|it| String::from_utf8_lossy(it).into_owned());
+        Ok((definition, ShownView { plain, encoded }))
     };
     let made = in_own_schema(exec, "VIEW", shard, &[&copy], made).await;
     made.map_err(|failure| renamed(failure, &copy, view))

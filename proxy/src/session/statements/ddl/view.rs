@@ -22,6 +22,7 @@ use shardline_model::{
 use shardline_router::{
     definer::Clauses,
     expand,
+    lexer::SqlMode,
     plan::{IfExists, TableName},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
@@ -56,7 +57,8 @@ pub(super) async fn prepare_create_view(
     }
     let shard = prepare::first_shard(catalog)?;
     let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, body).await?;
-    let select = expand::of_create(&shown).ok_or_else(|| {
+    let selects = expand::of_create(&shown.encoded).zip(expand::of_create(&shown.plain));
+    let (select, plain) = selects.ok_or_else(|| {
         SqlError::not_supported(
             "the view contains text in a character set that other sessions would read \
                  differently",
@@ -72,7 +74,7 @@ pub(super) async fn prepare_create_view(
         clauses.security.get_or_insert(old.security);
     }
     let definer = session.definer_of(clauses).filter(|_| catalog.version >= ClusterVersion(3));
-    let change = created(view, definition, select.clone(), definer);
+    let change = created(view, definition, select, definer);
     let mut changes: Vec<Change> = before.iter().map(|_| dropped(view)).collect();
     changes.push(change);
     let mut trial = catalog.clone();
@@ -84,7 +86,8 @@ pub(super) async fn prepare_create_view(
         Some(select) => create_sql(view, None, select),
         None => drop_sql(view),
     };
-    let select = expand::with_plain_strings(select.as_bytes(), session.exec.mode);
+    let mode = SqlMode { utf8: session.exec.mode.utf8_names, ..session.exec.mode };
+    let select = expand::with_plain_strings(plain.as_bytes(), mode);
     let select = String::from_utf8_lossy(&select);
     let wanted = SchemaChangeSpec {
         back: Some(back),
