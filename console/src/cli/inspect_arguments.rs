@@ -50,7 +50,7 @@ pub struct DataCheckArguments {
 /// Arguments of `shardline inspect data repair`.
 #[derive(Args, Clone, Debug)]
 pub struct DataRepairArguments {
-    /// Overwrite the other copies of all broadcast tables with this shard's
+    /// Overwrite the other copies of all broadcast tables, views and stored programs with this shard's
     #[arg(long, env = "SHARDLINE_REPAIR_FROM", value_name = "SHARD")]
     pub from: Option<String>,
     /// The shard that --skip-job or --serve-unrepaired is for

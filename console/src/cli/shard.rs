@@ -139,7 +139,10 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
             match shard.single_tables.len() {
                 0 => println!("✓ shard {name} has no data; next: shardline shard remove {name}"),
                 left => {
-                    println!("{left} single tables remain; next: shardline shard drain {name}")
+                    println!("{left} single tables remain: {}", shard.single_tables.join(", "));
+                    println!(
+                        "  cancel any failed job in `shardline job list`; next: shardline shard drain {name}"
+                    );
                 }
             }
             Ok(())

@@ -123,6 +123,21 @@ impl DefinitionEntry {
         });
     }
 
+    /// Has a trigger fire before the one of this name. A server stores the text without that clause.
+    pub fn set_precedes(&mut self, name: &str) {
+        let mut statement = self.statement();
+        let tokens = leading_tokens(&statement);
+        let is_row =
+            |at: &usize| tokens.is_keyword(at - 1, "EACH") && tokens.is_keyword(*at, "ROW");
+        let Some(end) = (1..tokens.len()).find(is_row).map(|at| tokens[at].span.range().end) else {
+            return;
+        };
+        let space = if statement.get(end).is_some_and(u8::is_ascii_whitespace) { "" } else { " " };
+        statement
+            .splice(end..end, format!(" PRECEDES {}{space}", quote_identifier(name)).into_bytes());
+        self.set_statement(&statement);
+    }
+
     /// Returns an event with `ALTER EVENT` as its statement. A server gives an event the definer and
     /// the settings of the session that alters it, so this must run as a [`Creation`].
     pub fn with_status(&self, status: &str) -> Self {

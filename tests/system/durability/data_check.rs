@@ -230,3 +230,55 @@ async fn a_repair_waits_for_equal_members() -> Result<()> {
     ensure!(sql::value(&mut copy, "SELECT v FROM d.b").await? == "a");
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_repair_of_definitions_hides_no_loss_and_keeps_to_the_catalog() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+            "CREATE TABLE lost (id INT PRIMARY KEY) SINGLE ON s2",
+            "CREATE TRIGGER a BEFORE INSERT ON t FOR EACH ROW SET NEW.n = NEW.n + 10",
+            "CREATE TRIGGER b BEFORE INSERT ON t FOR EACH ROW SET NEW.n = NEW.n * 2",
+            "CREATE VIEW v AS SELECT id FROM t WHERE n > 2",
+            "CREATE PROCEDURE p() DO 1",
+        ];
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &setup).await?;
+        let (mut first, mut second) =
+            (cluster.connect_shard("s1").await?, cluster.connect_shard("s2").await?);
+        let damage = [
+            "DROP TRIGGER d.a",
+            "DROP PROCEDURE d.p",
+            "CREATE OR REPLACE SQL SECURITY INVOKER VIEW d.v AS SELECT id FROM d.t WHERE n > 7",
+        ];
+        sql::run(&mut second, &damage).await?;
+
+        // The wrong choice changes nothing.
+        let report = ends_with(&cluster, 2, &["inspect", "data", "repair", "--from", "s2"]).await?;
+        ensure!(report.contains("PROCEDURE d.p: s1 has it, but s2 does not"), "{report}");
+        sql::run(&mut first, &["SHOW CREATE TRIGGER d.a", "SHOW CREATE PROCEDURE d.p"]).await?;
+        ensure!(sql::rows(&mut first, "SHOW CREATE VIEW d.v").await?[0][1].contains("> 2"));
+
+        sql::run(&mut second, &["ALTER DATABASE d COLLATE utf8mb4_bin"]).await?;
+        let report = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+        ensure!(report.contains("DATABASE d: its collation differs"), "{report}");
+        ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s1"]).await?;
+        sql::run(&mut client, &[insert("t", 1..31, |id| format!("{id}, 1"))]).await?;
+        ensure!(sql::rows(&mut client, "SELECT DISTINCT n FROM t").await? == [["22"]]);
+
+        sql::run(&mut second, &["ALTER TABLE d.t MODIFY n BIGINT"]).await?;
+        let refusal = ends_with(&cluster, 1, &["backup", "create"]).await?;
+        ensure!(refusal.contains("column d.t.n is int"), "{refusal}");
+
+        sql::run(&mut second, &["DROP TABLE d.lost"]).await?;
+        let report = ends_with(&cluster, 2, &["inspect", "data", "repair", "--from", "s1"]).await?;
+        ensure!(report.contains("restore them from a backup"), "{report}");
+        ensure!(sql::rows(&mut client, "SELECT * FROM lost").await.is_err());
+        Ok(())
+    }
+}

@@ -16,10 +16,14 @@ use shardline_model::{
     global_index::GlobalIndex,
     id::ShardId,
     reserved_names::{is_index_table, is_staged},
+    sql::quote_string,
 };
 use shardline_router::clause::of_table::clause_text;
 use shardline_syntax::ddl::{AttributeKind, ShownTable};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Describes the tables of the manifest's databases.
 pub(super) async fn read(
@@ -29,8 +33,9 @@ pub(super) async fn read(
     manifest: &Manifest,
 ) -> Result<Vec<TableEntry>, OperationError> {
     let variable = "SHOW VARIABLES LIKE 'system_versioning_insert_history'";
-    let mut entries = Vec::new();
-    for table in tables_of(catalog, manifest) {
+    let (tables, mut entries) = (tables_of(catalog, manifest), Vec::new());
+    refuse_differing_types(servers, catalog, &tables).await?;
+    for table in tables {
         let (database, name) = (table.database.clone(), table.name.clone());
         // Only its own server has a single table's counter.
         let server = match &table.kind {
@@ -74,6 +79,41 @@ pub(super) async fn read(
         entries.push(entry);
     }
     Ok(entries)
+}
+
+/// A backup has one shard's definition of a table, to which a restore would convert the others' values.
+async fn refuse_differing_types(
+    servers: &mut BTreeMap<ShardId, Session>,
+    catalog: &Catalog,
+    tables: &[Arc<Table>],
+) -> Result<(), OperationError> {
+    let spread = tables.iter().filter(|it| !matches!(it.kind, TableKind::Single { .. }));
+    let names = BTreeSet::from_iter(spread.map(|it| (it.database.as_str(), it.name.as_str())));
+    let mut known = BTreeMap::new();
+    for (shard, server) in servers {
+        for database in BTreeSet::from_iter(names.iter().map(|it| it.0)) {
+            let sql = format!(
+                "SELECT table_schema, table_name, column_name, CONCAT_WS(' ', column_type, collation_name) \
+                 FROM information_schema.columns WHERE table_schema = {}",
+                quote_string(database)
+            );
+            for row in server.texts(&sql).await? {
+                let [database, table, column, declared] = &row[..] else { continue };
+                let name = format!("{database}.{table}.{column}");
+                let (first, wanted) =
+                    known.entry(name.clone()).or_insert((*shard, declared.clone()));
+                if wanted != declared && names.contains(&(database, table)) {
+                    let [first, other] = [*first, *shard].map(|it| catalog.shard_name(it));
+                    let message =
+                        format!("column {name} is {wanted} on {first}, but {declared} on {other}");
+                    return Err(OperationError::precondition("columns", message).hint(
+                        "retry when no schema change is running, or give it the wider type on every server",
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The `ROW START` and `ROW END` columns of a table that is versioned by time. Transaction ids would

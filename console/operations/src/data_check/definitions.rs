@@ -1,6 +1,8 @@
 //! Compares the tables, views and stored programs of all shards. A repair gives an outdated shard
 //! the objects that it lacks, and replaces its views and programs. It never alters or drops a table.
 
+mod repair;
+
 use super::{plan::Authority, report::ObjectReport, serves};
 use crate::control::{ControlPlane, schema_copy};
 use shardline_admin::error::OperationError;
@@ -13,8 +15,6 @@ use shardline_model::{
     catalog::{Catalog, Shard},
     id::ShardId,
     schema::SchemaObject,
-    sql::quote_qualified,
-    swap::INTERNAL_DATABASE,
 };
 use shardline_repair::lost_commits::Stage;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,8 @@ type TableName = (String, String);
 struct Definitions<'a> {
     shard: &'a Shard,
     session: Session,
-    databases: Vec<String>,
+    /// The default collation of each database.
+    databases: BTreeMap<String, String>,
     /// The lines of each CREATE TABLE, since the order of indexes does not matter.
     tables: BTreeMap<TableName, BTreeSet<String>>,
     objects: Vec<DefinitionEntry>,
@@ -62,8 +63,8 @@ async fn repair_and_compare(
         for at in 0..all.len() {
             let mut own = all.remove(at);
             if !authority.trusts(own.shard.id) {
-                own.create_tables(&catalog, &mut all, report).await?;
-                own.replace_objects(authority, &all, report).await?;
+                own.create_tables(&catalog, authority, &mut all, report).await?;
+                own.replace_objects(&catalog, authority, &mut all, report).await?;
             }
             all.insert(at, own);
         }
@@ -129,16 +130,22 @@ impl<'a> Definitions<'a> {
         shard: &'a Shard,
     ) -> Result<Self, OperationError> {
         let mut session = Session::on_server(&shard.primary, &control.account).await?;
-        let mut databases = session.texts("SHOW DATABASES").await?.concat();
-        databases.retain(|name| catalog.databases.contains_key(name));
+        let list = "SELECT schema_name, default_collation_name FROM information_schema.schemata";
+        let rows = session.texts(list).await?.into_iter();
+        let rows = rows.filter(|row| catalog.databases.contains_key(&row[0]));
+        // Versions differ in whether they write utf8mb3 as utf8.
+        let databases = BTreeMap::from_iter(
+            rows.map(|row| (row[0].clone(), row[1].replace("utf8_", "utf8mb3_"))),
+        );
         let mut tables = BTreeMap::new();
-        for database in &databases {
+        for database in databases.keys() {
             for name in session.texts(&list_sql("TABLE", database)).await?.concat() {
                 let lines = session.read_table(database, &name).await?.comparable_lines();
                 tables.insert((database.clone(), name), lines);
             }
         }
-        let objects = objects::read(&mut session, &databases).await?;
+        let objects =
+            objects::read(&mut session, &Vec::from_iter(databases.keys().cloned())).await?;
 
         let list = format!(
             "SELECT table_schema, table_name FROM information_schema.tables \
@@ -154,79 +161,9 @@ impl<'a> Definitions<'a> {
         Ok(Self { shard, session, databases, tables, objects, unknown })
     }
 
-    /// Creates the catalog's databases and tables, each as the first of `others` that has it.
-    async fn create_tables(
-        &mut self,
-        catalog: &Catalog,
-        others: &mut [Self],
-        report: &mut ObjectReport,
-    ) -> Result<(), OperationError> {
-        for other in others {
-            for database in &other.databases {
-                if !self.databases.contains(database) {
-                    schema_copy::copy_database(database, &mut other.session, &mut self.session)
-                        .await?;
-                    self.databases.push(database.clone());
-                }
-            }
-            for (name, lines) in &other.tables {
-                if !self.tables.contains_key(name)
-                    && catalog.table(&name.0, &name.1).is_some()
-                    && !is_changing(catalog, name)
-                {
-                    schema_copy::copy_table(
-                        &name.0,
-                        &name.1,
-                        &mut other.session,
-                        &mut self.session,
-                    )
-                    .await?;
-                    self.tables.insert(name.clone(), lines.clone());
-                    report.repaired += 1;
-                }
-            }
-        }
-        let recycled = self.session.texts(&list_sql("TABLE", INTERNAL_DATABASE)).await?.concat();
-        for entry in &catalog.recycle_bin.tables {
-            let is_missing =
-                entry.shards.contains(&self.shard.id) && !recycled.contains(&entry.stored_as);
-            // An open change may be restoring it.
-            if is_missing && !entry.is_purging && catalog.schema_changes.is_empty() {
-                self.session
-                    .run(&format!("CREATE TABLE {} {}", entry.sql_name(), entry.definition))
-                    .await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Creates the views and programs of the first of `others`. Only a trusted shard's replace any.
-    async fn replace_objects(
-        &mut self,
-        authority: &Authority,
-        others: &[Self],
-        report: &mut ObjectReport,
-    ) -> Result<(), OperationError> {
-        let Some(source) = others.first() else { return Ok(()) };
-        let is_trusted = authority.trusts(source.shard.id);
-        let outdated: Vec<_> =
-            self.objects.extract_if(.., |it| is_trusted && !source.has(it)).collect();
-        for object in outdated {
-            tracing::warn!(
-                shard = self.shard.name,
-                definition = object.create,
-                "dropping an outdated object"
-            );
-            let name = quote_qualified(&object.database, &object.name);
-            self.session.run(&format!("DROP {} {name}", object.kind)).await?;
-        }
-        let is_missing =
-            |it: &&DefinitionEntry| self.objects.iter().all(|own| !own.is_same_object(it));
-        let missing: Vec<_> = source.objects.iter().filter(is_missing).cloned().collect();
-        // The comparison reports those that the server rejects. No table changes for a stale view.
-        let rejected = objects::create(&mut self.session, &missing, &[]).await?;
-        report.repaired += (missing.len() - rejected.len()) as u64;
-        Ok(())
+    /// Returns the object of the same kind and name.
+    fn find(&self, object: &DefinitionEntry) -> Option<&DefinitionEntry> {
+        self.objects.iter().find(|own| own.is_same_object(object))
     }
 
     fn has(&self, object: &DefinitionEntry) -> bool {
@@ -244,6 +181,11 @@ impl<'a> Definitions<'a> {
             let name = (table.database.clone(), table.name.clone());
             let problem = match (self.tables.get(&name), first.tables.get(&name)) {
                 _ if is_changing(catalog, &name) => continue,
+                (None, _) if repair::had_only_copy(catalog, table, self.shard.id) => {
+                    "it is missing, with any rows that it had; create it on that server, and restore \
+                     them from a backup"
+                        .to_owned()
+                }
                 (None, _) => "it is missing".to_owned(),
                 (Some(lines), Some(expected)) if lines != expected => {
                     format!("its definition differs from that on {other}")
@@ -260,12 +202,26 @@ impl<'a> Definitions<'a> {
         let mut found = Vec::from_iter(self.unknown.iter().map(|name| {
             format!("TABLE {name} on {own}: the cluster has no such table; it may have been renamed or dropped")
         }));
-        let differing = self
-            .objects
-            .iter()
-            .filter(|it| !first.has(it))
-            .chain(first.objects.iter().filter(|it| !self.has(it)));
-        let labels: BTreeSet<_> = differing.map(DefinitionEntry::label).collect();
+        for (name, collation) in &self.databases {
+            if first.databases.get(name).is_some_and(|it| it != collation) {
+                found.push(format!(
+                    "DATABASE {name}: its collation differs between {own} and {other}"
+                ));
+            }
+        }
+
+        let mut labels = BTreeMap::new();
+        for (one, another) in [(self, first), (first, self)] {
+            for object in one.objects.iter().filter(|it| !another.has(it)) {
+                let problem = match another.find(object) {
+                    Some(_) => format!("it differs between {own} and {other}"),
+                    None => {
+                        format!("{} has it, but {} does not", one.shard.name, another.shard.name)
+                    }
+                };
+                labels.insert(object.label(), problem);
+            }
+        }
         if labels.is_empty()
             && let Some((trigger, _)) = self
                 .objects
@@ -278,9 +234,7 @@ impl<'a> Definitions<'a> {
                 trigger.label()
             ));
         }
-        found.extend(
-            labels.iter().map(|label| format!("{label}: it differs between {own} and {other}")),
-        );
+        found.extend(labels.iter().map(|(label, problem)| format!("{label}: {problem}")));
         found
     }
 }
