@@ -73,6 +73,7 @@ pub fn with_collation(
     };
     let (wanted, digits) = (charset_of(collation), HEXUPPER.encode(&bytes));
     let text = str::from_utf8(&bytes).ok().filter(|_| charset == "utf8mb4");
+    (text.is_some() || charset != "utf8mb4").then_some(())?;
     let fits = text.is_some_and(|text| match wanted {
         "utf8mb3" => text.chars().all(|it| it.len_utf8() < 4),
         "utf8mb4" | "binary" => true,
@@ -81,6 +82,9 @@ pub fn with_collation(
     let is_quotable = (mode.utf8 || bytes.is_ascii())
         && !bytes.iter().any(|it| matches!(it, b'\\' | 0))
         && !(bytes.is_empty() && mode.empty_string_is_null);
+
+    // A session in utf8mb3 can write such a string only with an introducer.
+    (fits || wanted != "utf8mb3").then_some(())?;
 
     let mut sql = Vec::new();
     if collation == connection && fits && is_quotable {

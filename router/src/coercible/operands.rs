@@ -41,6 +41,8 @@ const PARSING: &[&str] = &[
     "UNIX_TIMESTAMP",
     "UPDATEXML",
 ];
+/// Functions whose result prevails over a literal, as a column does.
+const SYSTEM_CONSTANTS: &[&str] = &["CURRENT_ROLE", "CURRENT_USER", "DATABASE", "USER", "VERSION"];
 /// Functions whose result does not have the collation of their arguments.
 const CONSUMING: &[&str] = &[
     "CHAR_LENGTH",
@@ -60,8 +62,8 @@ const CONSUMING: &[&str] = &[
     "STRCMP",
 ];
 
-/// Returns the pieces of the strings and parameters that no column gives a collation. A string with an
-/// introducer is its second piece. It is empty if the statement cannot be parsed.
+/// Returns the pieces of the strings and parameters that no column gives a collation. It is empty
+/// if the statement cannot be parsed.
 pub(crate) fn uncoerced(
     pieces: &Pieces<'_>,
     database: Option<&str>,
@@ -147,11 +149,8 @@ impl Finder<'_> {
             Expr::Identifier(name) => of_column(self.column(std::slice::from_ref(name))),
             Expr::CompoundIdentifier(parts) => of_column(self.column(parts)),
             Expr::Value(value) => {
-                let is_string = |at: &usize| match self.pieces.kind(*at) {
-                    Some(TokenKind::Hex) => {
-                        *at > 0 && self.pieces.is(at - 1, TokenKind::Introducer)
-                    }
-                    kind => matches!(kind, Some(TokenKind::String | TokenKind::Parameter)),
+                let is_string = |at: &usize| {
+                    matches!(self.pieces.kind(*at), Some(TokenKind::String | TokenKind::Parameter))
                 };
                 let is_escape = |at: usize| at > 0 && self.pieces.is_word(at - 1, "ESCAPE");
                 let at = piece_of(&value.span).filter(is_string).filter(|at| !is_escape(*at));
@@ -160,12 +159,14 @@ impl Finder<'_> {
             Expr::Cast { .. } | Expr::Convert { .. } | Expr::Collate { .. } => {
                 Operands { strings: Vec::new(), has_column: true }
             }
+            Expr::Function(_) if is_named(expr, SYSTEM_CONSTANTS) => {
+                Operands { strings: Vec::new(), has_column: true }
+            }
             Expr::Function(_) if is_parsing(expr) => Operands::default(),
             Expr::Function(_) if !is_named(expr, CONSUMING) => open.operands,
             Expr::BinaryOp { op: BinaryOperator::StringConcat, .. }
             | Expr::Case { .. }
             | Expr::Nested(_)
-            | Expr::Prefixed { .. }
             | Expr::Subquery(_)
             | Expr::Substring { .. }
             | Expr::Trim { .. }

@@ -62,17 +62,13 @@ pub(super) fn with_own_collation(
     let is_same = |own: &&String| *own == connection && !select.windows(2).any(|it| it == b"x'");
     let Some(collation) = views.get(&view.id).filter(|it| !is_same(it)) else { return select };
     let Ok(pieces) = Pieces::of(&select, SqlMode::default()) else { return select };
+    // Where the view has no introducer, a stored definition may have that of its connection.
+    let own = format!("_{} ", charset_of(collation).replace("utf8mb3", "utf8mb4"));
     let edit = |at: usize| {
-        let mut start = at;
-        if pieces.is(at.checked_sub(1)?, TokenKind::Introducer) {
-            // A stored definition has these introducers where the view has none.
-            let charset = &pieces.text(at - 1)[1..];
-            (charset == b"utf8mb4" || charset == charset_of(collation).as_bytes()).then_some(())?;
-            start -= 1;
-        }
-        let range = pieces.start_of(start)..pieces.end_of(at + 1);
-        let text =
-            coercible::with_collation(&select[range.clone()], collation, connection, reading.mode)?;
+        let range = pieces.start_of(at)..pieces.end_of(at + 1);
+        let literal = &select[range.clone()];
+        (!literal.starts_with(b"_") || literal.starts_with(own.as_bytes())).then_some(())?;
+        let text = coercible::with_collation(literal, collation, connection, reading.mode)?;
         Some((range, text))
     };
     let strings = coercible::uncoerced(&pieces, None, reading.catalog);
