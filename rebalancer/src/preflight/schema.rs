@@ -118,11 +118,12 @@ pub(super) async fn check_same_definition(
     };
     let (ours, theirs) = (lines(ours), lines(theirs));
     let only = |these: &[String], others: &[String]| {
-        these
-            .iter()
-            .find(|line| !others.contains(line))
-            .cloned()
-            .unwrap_or_else(|| "the same lines in a different order".into())
+        these.iter().find(|line| !others.contains(line)).cloned().unwrap_or_else(|| {
+            match these.len() == others.len() {
+                true => "the same lines in a different order".into(),
+                false => "no such line".into(),
+            }
+        })
     };
     Ok(vec![Finding::blocking(
         "schema",

@@ -290,9 +290,10 @@ impl ShardLink {
     }
 
     /// Reads the definitions of the table and of its unused version, in a form that shards can compare.
-    /// Fails if that version has a trigger.
+    /// Fails if that version has a trigger, or if the table has a column that `known` lacks.
     pub(crate) async fn definitions(
         &mut self,
+        known: &shardline_model::catalog::Table,
         direction: Direction,
     ) -> Result<[BTreeSet<String>; 2], MoveError> {
         let mut session = self.take_session().await?;
@@ -306,10 +307,17 @@ impl ShardLink {
             return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
         }
 
-        let mut both: [BTreeSet<String>; 2] = Default::default();
-        for (lines, (database, name)) in both.iter_mut().zip(table_names(&self.job, direction)) {
-            *lines = session.read_table(&database, &name).await?.comparable_lines();
+        let [live, unused] = table_names(&self.job, direction);
+        let live = session.read_table(&live.0, &live.1).await?;
+        if let Some(column) = live.columns.iter().find(|it| known.column(&it.name).is_none()) {
+            let reason = format!(
+                "its column {} was added directly on the server, and is not copied; drop that, then resume the job",
+                column.name
+            );
+            return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
         }
+        let both =
+            [live, session.read_table(&unused.0, &unused.1).await?].map(|it| it.comparable_lines());
         self.session = Some(session);
         Ok(both)
     }

@@ -342,16 +342,23 @@ mod slow {
         let set_default =
             |value: u8| format!("ALTER TABLE _shardline.{copy} ALTER m SET DEFAULT {value}");
 
+        let fails_with = async |text: &str| {
+            let has_failed = async || {
+                let jobs =
+                    sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?.concat().join(" ");
+                ensure!(jobs.contains(text), "{jobs}");
+                Ok(())
+            };
+            wait::until("the job fails", HANG, has_failed).await
+        };
+
         sql::run(&mut server, &[set_default(100)]).await?;
         steer(&mut proxy, "cutover", &job).await?;
-        wait::until("the job fails", HANG, async || {
-            let jobs =
-                sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?.concat().join(" ");
-            ensure!(jobs.contains("its shadow table differs from that of shard s1"), "{jobs}");
-            Ok(())
-        })
-        .await?;
-        sql::run(&mut server, &[set_default(0)]).await?;
+        fails_with("its shadow table differs from that of shard s1").await?;
+        sql::run(&mut server, &[&set_default(0), "ALTER TABLE d.t ADD late INT"]).await?;
+        steer(&mut proxy, "resume", &job).await?;
+        fails_with("its column late was added directly").await?;
+        sql::run(&mut server, &["ALTER TABLE d.t DROP late"]).await?;
         steer(&mut proxy, "resume", &job).await?;
         reach(&mut proxy, &job, "watching").await
     }

@@ -55,7 +55,7 @@ impl ShadowRun {
         let attachments =
             self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
         let attachments = Arc::new(attachments);
-        self.compare_definitions(direction).await?;
+        self.compare_definitions(&catalog, direction).await?;
         self.compare_triggers().await?;
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();
@@ -85,9 +85,15 @@ impl ShadowRun {
     }
 
     /// Fails if shards with the same table have different shadow tables.
-    async fn compare_definitions(&mut self, direction: Direction) -> Result<(), ShardError> {
+    async fn compare_definitions(
+        &mut self,
+        catalog: &Catalog,
+        direction: Direction,
+    ) -> Result<(), ShardError> {
+        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
         let found =
-            all(join_all(self.links.iter_mut().map(|link| link.definitions(direction))).await)?;
+            all(join_all(self.links.iter_mut().map(|link| link.definitions(table, direction)))
+                .await)?;
         for (at, [live, unused]) in found.iter().enumerate() {
             let Some(first) = found.iter().position(|it| it[0] == *live) else { continue };
             if let Some(line) = unused.symmetric_difference(&found[first][1]).next() {
