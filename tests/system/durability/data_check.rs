@@ -271,9 +271,19 @@ mod slow {
         sql::run(&mut client, &[insert("t", 1..31, |id| format!("{id}, 1"))]).await?;
         ensure!(sql::rows(&mut client, "SELECT DISTINCT n FROM t").await? == [["22"]]);
 
-        sql::run(&mut second, &["ALTER TABLE d.t MODIFY n BIGINT"]).await?;
-        let refusal = ends_with(&cluster, 1, &["backup", "create"]).await?;
-        ensure!(refusal.contains("column d.t.n is int"), "{refusal}");
+        // A backup and an overwrite consider all shards.
+        sql::run(&mut first, &["DROP TRIGGER d.a", "DROP PROCEDURE d.p"]).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?["id"].take();
+        let restore =
+            ["restore", "start", backup.as_str().unwrap_or_default(), "--overwrite", "--yes"];
+        ends_with(&cluster, 0, &restore).await?;
+        sql::run(&mut client, &[insert("t", 31..61, |id| format!("{id}, 1"))]).await?;
+        ensure!(sql::rows(&mut client, "SELECT DISTINCT n FROM t").await? == [["22"]]);
+        for change in ["ADD extra INT", "DROP extra, MODIFY n BIGINT", "MODIFY n INT NOT NULL"] {
+            sql::run(&mut second, &[format!("ALTER TABLE d.t {change}")]).await?;
+            let refusal = ends_with(&cluster, 1, &["backup", "create"]).await?;
+            ensure!(refusal.contains("differs between shards s1 and s2"), "{change}: {refusal}");
+        }
 
         sql::run(&mut second, &["DROP TABLE d.lost"]).await?;
         let report = ends_with(&cluster, 2, &["inspect", "data", "repair", "--from", "s1"]).await?;

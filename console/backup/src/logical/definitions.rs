@@ -48,12 +48,30 @@ pub(super) async fn read(
                 && (kind != "EVENT" || catalog.event(database, name).is_none())
         };
         let more = objects::read_verbatim(server, &objects::KINDS, &databases, is_new).await?;
-        all.extend(more);
+        let is_first = all.is_empty();
+        for entry in more {
+            // A trigger that an earlier shard lacks keeps its place.
+            let later = if is_first { Vec::new() } else { later_triggers(catalog, &entry) };
+            let is_later = |it: &DefinitionEntry| {
+                it.kind == entry.kind && it.database == entry.database && later.contains(&&*it.name)
+            };
+            let at = (!later.is_empty()).then(|| all.iter().position(is_later)).flatten();
+            all.insert(at.unwrap_or(all.len()), entry);
+        }
     }
     all.iter_mut().for_each(|entry| declare(entry, catalog));
     let events = catalog.events().into_iter().filter(|it| databases.contains(&it.0.database));
     all.extend(events.map(|(event, _)| event_entry(event)));
     Ok(if manifest.is_exact() { all } else { all.into_iter().flat_map(downgrade).collect() })
+}
+
+/// The names of the triggers of the same table that the catalog has after this one.
+fn later_triggers<'c>(catalog: &'c Catalog, entry: &DefinitionEntry) -> Vec<&'c str> {
+    let tables =
+        catalog.tables().filter(|it| entry.kind == "TRIGGER" && it.database == entry.database);
+    let later =
+        tables.flat_map(|it| it.triggers().iter().skip_while(|it| it.name != entry.name).skip(1));
+    later.map(|it| it.name.as_str()).collect()
 }
 
 /// Undoes what a proxy changes when it creates an object on the shards.

@@ -424,22 +424,26 @@ async fn drop_programs(
     database: &str,
 ) -> Result<(), OperationError> {
     let catalog = target.catalog().await?;
-    let mut kept = Vec::new();
-    for mut server in target.servers(&catalog).await?.into_values() {
-        kept.extend(stray_triggers(&mut server, None, &catalog, database).await?);
-    }
-    for (kind, noun) in
-        [("'EVENT'", "event"), ("'TRIGGER'", "trigger"), ("routine_type", "routine")]
-    {
-        let list = format!(
+    let list = |kind: &str, noun: &str| {
+        format!(
             "SELECT {kind}, {noun}_name FROM information_schema.{noun}s WHERE CAST({noun}_schema AS BINARY) = {}",
             quote_string(database)
-        );
-        for row in session.texts(&list).await? {
-            let [kind, name] = &row[..] else { continue };
-            if kind.starts_with("PACKAGE") || (kind == "TRIGGER" && kept.contains(name)) {
-                continue;
-            }
+        )
+    };
+    let (mut kept, mut programs) = (Vec::new(), session.texts(&list("'EVENT'", "event")).await?);
+    // A proxy would list only those of one shard.
+    let mut on_shards = BTreeSet::new();
+    for mut server in target.servers(&catalog).await?.into_values() {
+        kept.extend(stray_triggers(&mut server, None, &catalog, database).await?);
+        on_shards.extend(server.texts(&list("'TRIGGER'", "trigger")).await?);
+        on_shards.extend(server.texts(&list("routine_type", "routine")).await?);
+    }
+    // Triggers go before the routines that they call.
+    programs.extend(on_shards.into_iter().rev());
+
+    for row in programs {
+        let [kind, name] = &row[..] else { continue };
+        if !kind.starts_with("PACKAGE") && (kind != "TRIGGER" || !kept.contains(name)) {
             session
                 .run(&format!("DROP {kind} IF EXISTS {}", quote_qualified(database, name)))
                 .await?;

@@ -8,6 +8,7 @@ use super::{
     session::Session,
     target::Target,
 };
+use futures_util::future::try_join_all;
 use shardline_admin::error::OperationError;
 use shardline_binlog::undo::Generated;
 use shardline_codec::definition::TableSchema;
@@ -16,14 +17,11 @@ use shardline_model::{
     global_index::GlobalIndex,
     id::ShardId,
     reserved_names::{is_index_table, is_staged},
-    sql::quote_string,
 };
+use shardline_replicate::verify::{differing_column_expression, differing_members, differing_type};
 use shardline_router::clause::of_table::clause_text;
 use shardline_syntax::ddl::{AttributeKind, ShownTable};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Describes the tables of the manifest's databases.
 pub(super) async fn read(
@@ -33,9 +31,8 @@ pub(super) async fn read(
     manifest: &Manifest,
 ) -> Result<Vec<TableEntry>, OperationError> {
     let variable = "SHOW VARIABLES LIKE 'system_versioning_insert_history'";
-    let (tables, mut entries) = (tables_of(catalog, manifest), Vec::new());
-    refuse_differing_types(servers, catalog, &tables).await?;
-    for table in tables {
+    let mut entries = Vec::new();
+    for table in tables_of(catalog, manifest) {
         let (database, name) = (table.database.clone(), table.name.clone());
         // Only its own server has a single table's counter.
         let server = match &table.kind {
@@ -76,41 +73,39 @@ pub(super) async fn read(
             entry.history = period.is_some();
             entry.columns.extend(period.into_iter().flatten());
         }
+        if !matches!(table.kind, TableKind::Single { .. }) {
+            refuse_differing_columns(servers, catalog, &table, &schema).await?;
+        }
         entries.push(entry);
     }
     Ok(entries)
 }
 
 /// A backup has one shard's definition of a table, to which a restore would convert the others' values.
-async fn refuse_differing_types(
+async fn refuse_differing_columns(
     servers: &mut BTreeMap<ShardId, Session>,
     catalog: &Catalog,
-    tables: &[Arc<Table>],
+    table: &Table,
+    wanted: &TableSchema,
 ) -> Result<(), OperationError> {
-    let spread = tables.iter().filter(|it| !matches!(it.kind, TableKind::Single { .. }));
-    let names = BTreeSet::from_iter(spread.map(|it| (it.database.as_str(), it.name.as_str())));
-    let mut known = BTreeMap::new();
-    for (shard, server) in servers {
-        for database in BTreeSet::from_iter(names.iter().map(|it| it.0)) {
-            let sql = format!(
-                "SELECT table_schema, table_name, column_name, CONCAT_WS(' ', column_type, collation_name) \
-                 FROM information_schema.columns WHERE table_schema = {}",
-                quote_string(database)
+    let first = servers.keys().next().map(|it| catalog.shard_name(*it)).unwrap_or_default();
+    let reads = servers.iter_mut().skip(1).map(async |(shard, server)| {
+        Ok::<_, OperationError>((*shard, server.read_table(&table.database, &table.name).await?))
+    });
+    for (shard, found) in try_join_all(reads).await? {
+        let column = differing_type(wanted, &found)
+            .or_else(|| differing_members(wanted, &found))
+            .or_else(|| differing_column_expression(&wanted.create, &found.create, false));
+        if let Some(column) = column {
+            let message = format!(
+                "column {}.{}.{column} differs between shards {first} and {}",
+                table.database,
+                table.name,
+                catalog.shard_name(shard)
             );
-            for row in server.texts(&sql).await? {
-                let [database, table, column, declared] = &row[..] else { continue };
-                let name = format!("{database}.{table}.{column}");
-                let (first, wanted) =
-                    known.entry(name.clone()).or_insert((*shard, declared.clone()));
-                if wanted != declared && names.contains(&(database, table)) {
-                    let [first, other] = [*first, *shard].map(|it| catalog.shard_name(it));
-                    let message =
-                        format!("column {name} is {wanted} on {first}, but {declared} on {other}");
-                    return Err(OperationError::precondition("columns", message).hint(
-                        "retry when no schema change is running, or give it the wider type on every server",
-                    ));
-                }
-            }
+            let hint = "retry when no schema change is running; otherwise compare SHOW CREATE TABLE on their \
+                        servers, and alter the column there to a definition that holds all its values";
+            return Err(OperationError::precondition("columns", message).hint(hint));
         }
     }
     Ok(())

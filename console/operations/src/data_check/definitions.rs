@@ -12,7 +12,7 @@ use shardline_backup::logical::{
     session::Session,
 };
 use shardline_model::{
-    catalog::{Catalog, Shard},
+    catalog::{Catalog, Shard, TableKind},
     id::ShardId,
     schema::SchemaObject,
 };
@@ -181,12 +181,20 @@ impl<'a> Definitions<'a> {
             let name = (table.database.clone(), table.name.clone());
             let problem = match (self.tables.get(&name), first.tables.get(&name)) {
                 _ if is_changing(catalog, &name) => continue,
-                (None, _) if repair::had_only_copy(catalog, table, self.shard.id) => {
-                    "it is missing, with any rows that it had; create it on that server, and restore \
-                     them from a backup"
+                (None, _) if !repair::is_served_by(catalog, table, self.shard.id) => {
+                    "it is missing".to_owned()
+                }
+                (None, _)
+                    if table.kind == TableKind::Broadcast || catalog.is_global_index(table.id) =>
+                {
+                    "it is missing; stop its clients, create it on that server, and repair it"
                         .to_owned()
                 }
-                (None, _) => "it is missing".to_owned(),
+                (None, _) => {
+                    "it is missing, with any rows that it had; create it on that server, and \
+                              restore them from a backup"
+                        .to_owned()
+                }
                 (Some(lines), Some(expected)) if lines != expected => {
                     format!("its definition differs from that on {other}")
                 }

@@ -137,7 +137,8 @@ fn default(table: &ShownTable<'_>, column: &Column) -> Option<String> {
         .then(|| text.replace(['\'', '\\'], ""))
 }
 
-fn differing_type(source: &TableSchema, target: &TableSchema) -> Option<String> {
+/// Returns the first column whose name, type, character set or nullability differ.
+pub fn differing_type(source: &TableSchema, target: &TableSchema) -> Option<String> {
     (0..source.columns.len().max(target.columns.len())).find_map(|at| {
         let [wanted, found] = [source, target].map(|table| table.columns.get(at));
         let is_same = wanted.zip(found).is_some_and(|(wanted, found)| is_same(wanted, found));

@@ -21,6 +21,23 @@ pub fn differing_expression(wanted: &str, found: &str, have_same_version: bool) 
     if wanted != found && [wanted, found].iter().any(|it| tokenize(it).is_none()) {
         return Some("a definition that cannot be parsed".to_owned());
     }
+    if let Some(column) = differing_column_expression(wanted, found, have_same_version) {
+        return Some(format!("the definition of column '{column}'"));
+    }
+
+    let (wanted, found) = (checks(wanted, have_same_version)?, checks(found, have_same_version)?);
+    let covers = |all: &[Vec<Term>], others: &[Vec<Term>]| {
+        others.iter().all(|other| all.iter().any(|one| are_same(one, other)))
+    };
+    (!covers(&wanted, &found) || !covers(&found, &wanted)).then(|| "a CHECK constraint".to_owned())
+}
+
+/// Returns the name of the first column for which [`differing_expression`] finds a difference.
+pub fn differing_column_expression(
+    wanted: &str,
+    found: &str,
+    have_same_version: bool,
+) -> Option<String> {
     let tables = [wanted, found].map(ShownTable::parse);
     let of_column = |table: &ShownTable<'_>, column: &Column| {
         let text = if have_same_version {
@@ -40,15 +57,10 @@ pub fn differing_expression(wanted: &str, found: &str, have_same_version: bool) 
     for (one, other) in tables[0].columns().zip(tables[1].columns()) {
         let both = of_column(&tables[0], one).zip(of_column(&tables[1], other));
         if both.is_some_and(|(one, other)| !are_same(&one, &other)) {
-            return Some(format!("the definition of column '{}'", one.name));
+            return Some(one.name.clone());
         }
     }
-
-    let (wanted, found) = (checks(wanted, have_same_version)?, checks(found, have_same_version)?);
-    let covers = |all: &[Vec<Term>], others: &[Vec<Term>]| {
-        others.iter().all(|other| all.iter().any(|one| are_same(one, other)))
-    };
-    (!covers(&wanted, &found) || !covers(&found, &wanted)).then(|| "a CHECK constraint".to_owned())
+    None
 }
 
 fn tokenize(text: &str) -> Option<Tokens<'_>> {

@@ -19,15 +19,15 @@ use shardline_model::{
 use shardline_replicate::verify::programs::{self, Programs};
 use shardline_router::{expand, function_dependencies, lexer::SqlMode};
 
-/// Whether a shard owns rows of the table that no repair can get from another.
-pub(super) fn had_only_copy(catalog: &Catalog, table: &Table, shard: ShardId) -> bool {
+/// Whether clients read rows of the table from this shard.
+pub(super) fn is_served_by(catalog: &Catalog, table: &Table, shard: ShardId) -> bool {
     match &table.kind {
         TableKind::Single { shard: owner } => *owner == shard,
-        TableKind::Sharded(sharding) if !catalog.is_global_index(table.id) => catalog
+        TableKind::Sharded(sharding) => catalog
             .groups
             .get(&sharding.group)
             .is_some_and(|it| it.placement.shards().contains(&shard)),
-        TableKind::Sharded(_) | TableKind::Broadcast => false,
+        TableKind::Broadcast => true,
     }
 }
 
@@ -84,8 +84,8 @@ impl Definitions<'_> {
                 }
             }
             for (name, lines) in &other.tables {
-                // An empty table would hide the loss of its rows, unless that has been reported.
-                let may_be_empty = |it| is_outdated || !had_only_copy(catalog, it, self.shard.id);
+                // An empty table would give wrong answers, unless the shard is known to be outdated.
+                let may_be_empty = |it| is_outdated || !is_served_by(catalog, it, self.shard.id);
                 if !self.tables.contains_key(name)
                     && catalog.table(&name.0, &name.1).is_some_and(|it| may_be_empty(it))
                     && !is_changing(catalog, name)
@@ -126,7 +126,8 @@ impl Definitions<'_> {
     ) -> Result<(), OperationError> {
         let Some(source) = others.first() else { return Ok(()) };
         let has_lost_commits = authority.outdated.contains(&self.shard.id);
-        // The operator's choice does not overrule the catalog, and removes only what no other shard has.
+        // The operator's choice does not overrule the catalog, and removes only what two or more other
+        // shards all lack.
         let is_outdated = |own: &mut DefinitionEntry| match source.find(own) {
             Some(wanted) if wanted.has_definition_of(own) => false,
             _ if has_lost_commits => true,
@@ -136,6 +137,7 @@ impl Definitions<'_> {
             }
             None => {
                 matches_catalog(catalog, own).is_none()
+                    && others.len() > 1
                     && others.iter().all(|it| it.find(own).is_none())
             }
         };
