@@ -5,6 +5,7 @@
 mod column_pair;
 mod compare;
 mod conversion;
+mod definitions;
 mod dropped_values;
 mod generated;
 mod link;

@@ -5,6 +5,7 @@
 use super::{
     ShadowJob,
     conversion::{Conversion, SIGNED_SUBTRACTION},
+    definitions::{self, Definitions},
     dropped_values::{self, DroppedValues},
     members::numbered_columns,
     replay::{self, CHUNK_ROWS, Replay, SIDE},
@@ -40,8 +41,8 @@ use shardline_replicate::verify::{
     virtual_index::{SAMPLE_ROWS, is_from_other_zone},
 };
 use shardline_replicate::{checkpoint::CopyProgress, chunk::KeyedTable, copy::Copier};
+use shardline_syntax::ddl::ShownTable;
 use std::{
-    collections::BTreeSet,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -170,12 +171,18 @@ impl ShardLink {
         Ok(())
     }
 
-    /// Records that the table which receives rows in `direction` lacks no change so far.
+    /// Records that the table which receives rows in `direction` lacks no change so far, and both
+    /// tables' definitions.
     pub(super) async fn record_start(
         &mut self,
         session: &mut Session,
         direction: Direction,
     ) -> Result<(), MoveError> {
+        // A cutover that an earlier release has begun may end here.
+        session.one(WHAT, definitions::TABLE).await?;
+        let definitions = Definitions::read(session, &table_names(&self.job, direction)).await?;
+        definitions.save(session, &self.job, direction).await?;
+
         let server = binlog_stream::server_name(session, SIDE).await?;
         let position = binlog_stream::end_of_log(session, SIDE).await?;
         let gtids = binlog_stream::gtid_state(session).await?;
@@ -202,6 +209,7 @@ impl ShardLink {
             .await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
+        session.one(WHAT, definitions::TABLE).await?;
         let gtids = replay::read_position(&mut session, &job, direction).await?;
         let stream = match (self.start.take(), gtids.filter(|gtids| !gtids.is_empty())) {
             (Some((server, at)), _) => Stream::open(SIDE, &self.endpoint, &server, &at).await?,
@@ -289,37 +297,40 @@ impl ShardLink {
         Ok(changes > 0 || !replay.copier.progress().done)
     }
 
-    /// Reads the definitions of the table and of its unused version, in a form that shards can compare.
-    /// Fails if that version has a trigger, or if the table has a column that `known` lacks.
-    pub(crate) async fn definitions(
+    /// Fails if a version of the table was changed directly on the server. `known` is the catalog's.
+    pub(crate) async fn check_definitions(
         &mut self,
         known: &shardline_model::catalog::Table,
         direction: Direction,
-    ) -> Result<[BTreeSet<String>; 2], MoveError> {
+    ) -> Result<(), MoveError> {
         let mut session = self.take_session().await?;
-        let [_, (database, unused)] = table_names(&self.job, direction);
-        let programs = programs::read(&mut session, &database).await?;
-        if let Some(trigger) = programs.iter().find(|it| it.table == unused) {
-            let reason = format!(
+        let stop = |reason| Err(MoveError::Row { table: self.job.table.name.clone(), reason });
+        let names = table_names(&self.job, direction);
+        let (database, unused) = &names[1];
+        let programs = programs::read(&mut session, database).await?;
+        if let Some(trigger) = programs.iter().find(|it| it.table == *unused) {
+            return stop(format!(
                 "its shadow table has the trigger {}; drop that, then resume the job",
                 trigger.name
-            );
-            return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
+            ));
         }
 
-        let [live, unused] = table_names(&self.job, direction);
-        let live = session.read_table(&live.0, &live.1).await?;
-        if let Some(column) = live.columns.iter().find(|it| known.column(&it.name).is_none()) {
-            let reason = format!(
+        let now = Definitions::read(&mut session, &names).await?;
+        let live = ShownTable::parse(&now.live);
+        if let Some(column) = live.columns().find(|it| known.column(&it.name).is_none()) {
+            return stop(format!(
                 "its column {} was added directly on the server, and is not copied; drop that, then resume the job",
                 column.name
-            );
-            return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
+            ));
         }
-        let both =
-            [live, session.read_table(&unused.0, &unused.1).await?].map(|it| it.comparable_lines());
+        let earlier = Definitions::load(&mut session, &self.job, direction).await?;
+        if let Some(change) = earlier.and_then(|it| now.one_sided_change(&it)) {
+            return stop(format!(
+                "{change} directly on the server; undo that, then resume the job"
+            ));
+        }
         self.session = Some(session);
-        Ok(both)
+        Ok(())
     }
 
     /// Reads the table's triggers.
@@ -382,7 +393,9 @@ impl ShardLink {
     fn forget(&self) -> Vec<String> {
         let id = literal::binary(self.job.names.id.as_bytes());
         let mut statements = self.job.names.forget();
-        statements.push(format!("DELETE FROM _shardline.shadow_position WHERE move_id = {id}"));
+        for table in ["shadow_position", "shadow_definition"] {
+            statements.push(format!("DELETE FROM _shardline.{table} WHERE move_id = {id}"));
+        }
         statements
     }
 
@@ -417,6 +430,7 @@ impl ShardLink {
         session.run(WHAT, WRITING.as_bytes()).await?;
         state::create_tables(&mut session).await?;
         session.one(WHAT, replay::POSITIONS).await?;
+        session.one(WHAT, definitions::TABLE).await?;
         self.read_live_table(&mut session).await?;
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         let (new, old) = self.job.versions(Direction::Forward);

@@ -354,13 +354,24 @@ mod slow {
 
         sql::run(&mut server, &[set_default(100)]).await?;
         steer(&mut proxy, "cutover", &job).await?;
-        fails_with("its shadow table differs from that of shard s1").await?;
+        fails_with("its shadow table has gained \"`m`").await?;
         sql::run(&mut server, &[&set_default(0), "ALTER TABLE d.t ADD late INT"]).await?;
         steer(&mut proxy, "resume", &job).await?;
         fails_with("its column late was added directly").await?;
-        sql::run(&mut server, &["ALTER TABLE d.t DROP late"]).await?;
+        sql::run(&mut server, &["ALTER TABLE d.t DROP late, ADD UNIQUE u (n)"]).await?;
         steer(&mut proxy, "resume", &job).await?;
-        reach(&mut proxy, &job, "watching").await
+        fails_with("it has gained \"UNIQUE KEY `u`").await?;
+        sql::run(&mut server, &["ALTER TABLE d.t DROP KEY u"]).await?;
+        steer(&mut proxy, "resume", &job).await?;
+        reach(&mut proxy, &job, "watching").await?;
+
+        sql::run(&mut server, &["SET sql_log_bin = 0", "ALTER TABLE d.t ALTER m SET DEFAULT 7"])
+            .await?;
+        steer(&mut proxy, "rollback", &job).await?;
+        fails_with("it has gained \"`m`").await?;
+        sql::run(&mut server, &["ALTER TABLE d.t ALTER m SET DEFAULT 0"]).await?;
+        steer(&mut proxy, "resume", &job).await?;
+        reach(&mut proxy, &job, "rolled back").await
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,8 @@ impl ShadowRun {
         let attachments =
             self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
         let attachments = Arc::new(attachments);
-        self.compare_definitions(&catalog, direction).await?;
+        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
+        all(join_all(self.links.iter_mut().map(|it| it.check_definitions(table, direction))).await)?;
         self.compare_triggers().await?;
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();
@@ -80,33 +81,6 @@ impl ShadowRun {
                 self.last_error = Some(format!("cutover postponed: {reason}"));
             }
             Ok(()) => {}
-        }
-        Ok(())
-    }
-
-    /// Fails if shards with the same table have different shadow tables.
-    async fn compare_definitions(
-        &mut self,
-        catalog: &Catalog,
-        direction: Direction,
-    ) -> Result<(), ShardError> {
-        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
-        let found =
-            all(join_all(self.links.iter_mut().map(|link| link.definitions(table, direction)))
-                .await)?;
-        for (at, [live, unused]) in found.iter().enumerate() {
-            let Some(first) = found.iter().position(|it| it[0] == *live) else { continue };
-            if let Some(line) = unused.symmetric_difference(&found[first][1]).next() {
-                let other = self.driver.meta.catalog().shard_name(self.links[first].shard);
-                let reason = format!(
-                    "its shadow table differs from that of shard {other} in \"{}\"; correct it, then resume the job",
-                    line.trim()
-                );
-                return Err((
-                    at,
-                    crate::MoveError::Row { table: self.job.table.name.clone(), reason },
-                ));
-            }
         }
         Ok(())
     }
