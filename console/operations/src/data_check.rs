@@ -10,7 +10,6 @@ mod sql;
 
 mod confirm;
 mod definitions;
-mod imported;
 mod loaded_rows;
 mod renumbered;
 mod replay;
@@ -18,6 +17,7 @@ mod replica_indexes;
 mod replicas;
 mod row_copy;
 mod scan;
+mod verification;
 
 mod readmission;
 

@@ -1,4 +1,4 @@
-//! The part of the data check that an import's verification needs. It changes nothing.
+//! The parts of the data check that an import and `shard add` need. They change nothing.
 
 use super::{
     plan::{Authority, Subject},
@@ -60,6 +60,35 @@ impl ControlPlane {
             found.extend(self.compare_programs(&catalog, database).await?);
         }
         Ok(found)
+    }
+
+    /// Fails if the shards disagree on a stored program or on a broadcast table's rows, since a new
+    /// shard gets those of only one.
+    pub(crate) async fn require_equal_copies(&self) -> Result<(), OperationError> {
+        let catalog = self.catalog();
+        let refuse = |object: String, problem: &str| {
+            let message = format!("the shards differ in {object}: {problem}");
+            Err(OperationError::precondition("differs", message).hint(
+                "run `shardline inspect data repair --from SHARD` with a shard that is right, then retry",
+            ))
+        };
+        for database in catalog.databases.keys() {
+            let found = self.compare_programs(&catalog, database).await?;
+            // Proxies take views from the catalog.
+            if let Some(it) = found.iter().find(|it| it.kind != "view") {
+                return refuse(format!("{database}.{}", it.name), &it.problem);
+            }
+        }
+        for table in catalog.tables().filter(|it| it.kind == TableKind::Broadcast && !it.is_view())
+        {
+            match self.first_inconsistent_row(table, &Subject::Broadcast(table.id)).await {
+                Ok(Some(row)) => return refuse(format!("{}.{}", table.database, table.name), &row),
+                Ok(None) => {}
+                // The copy itself waits for a changing table, and rejects one without a key.
+                Err(reason) => tracing::warn!(reason, "cannot compare a broadcast table's copies"),
+            }
+        }
+        Ok(())
     }
 
     async fn compare_programs(

@@ -99,6 +99,7 @@ impl Topology {
         if !request.local {
             new_server::refuse_other_zone(&mut target, &mut from).await?;
         }
+        Box::pin(self.control.require_equal_copies()).await?;
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,
