@@ -73,3 +73,58 @@ async fn a_new_shard_gets_a_view_that_needs_its_own_collation() -> Result<()> {
     assert_eq!(sql::rows(&mut shard, "SELECT * FROM d.v").await?, [["1", "1"]]);
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_shard_is_added_while_the_others_differ() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.b (id INT PRIMARY KEY) BROADCAST",
+            "INSERT INTO d.b VALUES (1), (2)",
+            "CREATE FUNCTION d.f() RETURNS INT DETERMINISTIC RETURN 1",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let add = ["shard", "add", "s3", "--local"];
+
+        for (damage, object) in [("DELETE FROM d.b LIMIT 1", "d.b"), ("DROP FUNCTION d.f", "d.f")] {
+            sql::run(&mut cluster.connect_shard("s1").await?, &[damage]).await?;
+            let refusal = ends_with(&cluster, 5, &add).await?;
+            ensure!(refusal.contains(&format!("the shards differ in {object}")), "{refusal}");
+            ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s2"]).await?;
+        }
+
+        ends_with(&cluster, 0, &add).await?;
+        let read = "SELECT COUNT(*) + d.f() FROM d.b";
+        assert_eq!(sql::value(&mut cluster.connect_shard("s3").await?, read).await?, "3");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rolled_back_change_of_a_view_restores_its_collation_and_algorithm() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut first) =
+            (cluster.connect().await?, cluster.connect_shard("s1").await?);
+        let setup = [
+            "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+            "CREATE ALGORITHM = TEMPTABLE VIEW d.v AS SELECT 'é' = 'É' AS a, 'a' = 'A' AS b",
+            "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+        ];
+        sql::run(&mut client, &setup).await?;
+        sql::run(&mut cluster.connect_shard("s2").await?, &["ALTER TABLE d.t DROP n"]).await?;
+        let before = sql::rows(&mut first, "SHOW CREATE VIEW d.v").await?;
+
+        let altered = sql::run(&mut client, &["ALTER VIEW d.v AS SELECT n FROM d.t"]).await;
+        ensure!(format!("{altered:?}").contains("rolled back on the other shards"), "{altered:?}");
+
+        let after = sql::rows(&mut first, "SHOW CREATE VIEW d.v").await?;
+        assert_eq!(after[0][3], before[0][3]);
+        ensure!(after[0][1].starts_with("CREATE ALGORITHM=TEMPTABLE"), "{after:?}");
+        assert_eq!(sql::rows(&mut client, "SELECT * FROM d.v").await?, [["0", "0"]]);
+        Ok(())
+    }
+}

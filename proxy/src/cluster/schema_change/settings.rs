@@ -36,6 +36,24 @@ pub(super) fn state_for_definitions(settings: &SchemaSettings) -> SessionState {
     state
 }
 
+/// Begins an undo statement that needs a `collation_connection`. Earlier releases see a comment.
+const UNDO_COLLATION: &str = "/* collation_connection = ";
+
+/// Marks an undo statement as one whose strings have this collation.
+pub(crate) fn with_undo_collation(sql: &str, collation: &str) -> String {
+    format!("{UNDO_COLLATION}{collation} */ {sql}")
+}
+
+/// Returns the state for a change's undo statement.
+pub(super) fn state_for_undo_statement(settings: &SchemaSettings, sql: &str) -> SessionState {
+    let mut state = state_for_definitions(settings);
+    let marked = sql.strip_prefix(UNDO_COLLATION).and_then(|it| it.split_once(' '));
+    if let Some(Ok(names)) = marked.map(|(it, _)| Names::new("utf8mb4", Some("utf8mb4"), it)) {
+        state.set_names(names);
+    }
+    state
+}
+
 /// Returns the state for Shardline's own statements, which are in UTF-8.
 pub(super) fn state_for_undo(settings: &SchemaSettings) -> SessionState {
     let mut state = with_names(settings, Names::utf8mb4());

@@ -317,7 +317,7 @@ pub(super) async fn run(
     let (state, sql) = match (way, &work.back) {
         (Direction::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
         (Direction::Back, Some(back)) => {
-            (settings::state_for_definitions(&work.settings), back.as_bytes())
+            (settings::state_for_undo_statement(&work.settings, back), back.as_bytes())
         }
         (Direction::Back, None) => return Ok(TextResult::default()),
     };

@@ -7,7 +7,10 @@ use super::{
     prepare::{self, PreparedDdl},
 };
 use crate::{
-    cluster::schema::{Definition, full_name},
+    cluster::{
+        schema::{Definition, full_name, texts},
+        schema_change::with_undo_collation,
+    },
     error::{SqlError, failure::Failure, number},
     session::Session,
 };
@@ -83,7 +86,7 @@ pub(super) async fn prepare_create_view(
         applied.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
     }
     let back = match before.as_deref().and_then(|table| table.view.as_deref()) {
-        Some(select) => create_sql(view, None, select),
+        Some(select) => restore_sql(session, view, select).await?,
         None => drop_sql(view),
     };
     let mode = SqlMode { utf8: session.exec.mode.utf8_names, ..session.exec.mode };
@@ -117,7 +120,7 @@ pub(super) async fn drop_views(
                 break;
             };
             let wanted = SchemaChangeSpec {
-                back: Some(create_sql(view, None, select)),
+                back: Some(restore_sql(session, view, select).await?),
                 told: ApplyDetection::Again(Vec::new()),
                 changes: vec![dropped(view)],
                 logged: shardline_ddl::logged::of_table(view, &drop_sql(view)),
@@ -149,6 +152,32 @@ fn create_sql(view: &TableName, algorithm: Option<&str>, select: &str) -> String
         "CREATE OR REPLACE {algorithm}SQL SECURITY INVOKER VIEW {} AS {select}",
         full_name(view)
     )
+}
+
+/// Builds the statement that creates a view again as it is now. The catalog has only its `select`.
+async fn restore_sql(
+    session: &mut Session,
+    view: &TableName,
+    select: &str,
+) -> Result<String, Failure> {
+    let shard = prepare::first_shard(&session.exec.catalog())?;
+    let show = format!("SHOW CREATE VIEW {}", full_name(view));
+    let shown = match session.exec.query_shard(shard, &show).await {
+        Ok(shown) => texts(shown).concat(),
+        // A view that the server lacks or cannot open must still be dropped or replaced.
+        Err(Failure::Sql(_)) => Vec::new(),
+        Err(failure) => return Err(failure),
+    };
+    let [_, Some(create), _, Some(collation)] = shown.as_slice() else {
+        return Ok(create_sql(view, None, select));
+    };
+
+    let mut algorithms = ["MERGE", "TEMPTABLE"].into_iter();
+    let algorithm = algorithms.find(|it| create.starts_with(&format!("CREATE ALGORITHM={it} ")));
+    let mode = SqlMode { utf8: true, ..SqlMode::default() };
+    let select = expand::with_plain_strings(select.as_bytes(), mode);
+    let sql = create_sql(view, algorithm, &String::from_utf8_lossy(&select));
+    Ok(with_undo_collation(&sql, collation))
 }
 
 fn drop_sql(view: &TableName) -> String {
