@@ -67,6 +67,14 @@ async fn single_tables_leave_a_shard_that_is_drained() -> Result<()> {
     ];
     sql::run(&mut client, &statements).await?;
     let drain = ["shard", "drain", "s2", "--yes", "--until", "finished", "--timeout-s", LIMIT_S];
+    sql::run(&mut client, &["CREATE TABLE d.old (id INT PRIMARY KEY) ENGINE=MyISAM SINGLE ON s2"])
+        .await?;
+    let refusal = ends_with(&cluster, 5, &drain).await?;
+    ensure!(refusal.contains("d.old off the shard: it uses the MyISAM"), "{refusal}");
+    let catalog = cluster.catalog().await?;
+    ensure!(catalog.open_shards().len() == 2 && catalog.moves.is_empty(), "the drain has begun");
+    sql::run(&mut client, &["DROP TABLE d.old"]).await?;
+
     let drained = ends_with(&cluster, 0, &drain).await?;
     ensure!(drained.contains("3 single tables"), "{drained}");
     let shard = json(&cluster, &["shard", "show", "s2"]).await?;

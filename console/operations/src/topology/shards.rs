@@ -92,6 +92,7 @@ impl Topology {
         let throttle = rebalance::update_throttle(Throttle::default(), &start.throttle)?;
         let tables = single_tables::living_on(&catalog, shard.id);
         single_tables::check(&catalog, &tables, first)?;
+        self.check_engines(&shard, &tables).await?;
         self.control
             .propose(Change::SetApart { id: shard.id, apart: Some(ShardStatus::Draining) })
             .await?;

@@ -4,10 +4,11 @@
 use super::Topology;
 use shardline_admin::error::OperationError;
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, Shard, Table, TableKind},
     change::Change,
     id::ShardId,
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, Throttle},
+    sql::quote_qualified,
     table_definition::TableSharding,
 };
 use std::sync::Arc;
@@ -69,6 +70,30 @@ fn new_job(table: &Table) -> Change {
 }
 
 impl Topology {
+    /// Fails if one of the shard's `tables` has an engine or a history that no job can move.
+    pub(super) async fn check_engines(
+        &self,
+        shard: &Shard,
+        tables: &[Arc<Table>],
+    ) -> Result<(), OperationError> {
+        if tables.is_empty() {
+            return Ok(());
+        }
+        let query = "SELECT table_schema, table_name, engine FROM information_schema.tables \
+                     WHERE engine <> 'InnoDB' OR table_type = 'SYSTEM VERSIONED'";
+        for row in self.control.server(&shard.name, &shard.primary).await?.texts(query).await? {
+            let is_it = |table: &&Arc<Table>| table.database == row[0] && table.name == row[1];
+            let Some(table) = tables.iter().find(is_it) else { continue };
+            let (problem, remedy) = match row[2].as_str() {
+                "InnoDB" => ("it is system-versioned".to_owned(), "DROP SYSTEM VERSIONING"),
+                engine => (format!("it uses the {engine} storage engine"), "ENGINE=InnoDB"),
+            };
+            let name = quote_qualified(&table.database, &table.name);
+            return Err(stays(table, &problem).hint(format!("ALTER TABLE {name} {remedy}")));
+        }
+        Ok(())
+    }
+
     /// Starts one job per table and returns the job ids.
     pub(crate) async fn move_to_home_shards(
         &self,
