@@ -164,6 +164,14 @@ mod tests {
     }
 
     #[test]
+    fn operands_are_found_in_a_statement_that_the_parser_rejects() {
+        let sql =
+            b"SELECT IF(a, ?, 'b'), DATE_FORMAT(d, ?), ? ESCAPE ? FROM t NO SUCH CLAUSE LIMIT ?, ?";
+        let found = uncoerced_parameters(sql, SqlMode::default(), None, &Catalog::default());
+        assert_eq!(found, [0, 2]);
+    }
+
+    #[test]
     fn only_calls_name_a_collation() {
         let sql = b"SELECT '_shardline.as_text_a', _shardline.as_text_latin1_bin('b')";
         assert_eq!(Vec::from_iter(collations_in(sql, SqlMode::default())), ["latin1_bin"]);

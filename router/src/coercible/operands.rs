@@ -41,6 +41,9 @@ const PARSING: &[&str] = &[
     "UNIX_TIMESTAMP",
     "UPDATEXML",
 ];
+/// Keywords that an operand follows.
+const BEFORE_OPERANDS: &[&str] =
+    &["AND", "BETWEEN", "CASE", "ELSE", "LIKE", "OR", "REGEXP", "SELECT", "THEN", "WHEN", "WHERE"];
 /// Functions whose result prevails over a literal, as a column does.
 const SYSTEM_CONSTANTS: &[&str] = &["CURRENT_ROLE", "CURRENT_USER", "DATABASE", "USER", "VERSION"];
 /// Functions whose result does not have the collation of their arguments.
@@ -62,14 +65,13 @@ const CONSUMING: &[&str] = &[
     "STRCMP",
 ];
 
-/// Returns the pieces of the strings and parameters that no column gives a collation. It is empty
-/// if the statement cannot be parsed.
+/// Returns the pieces of the strings and parameters that no column gives a collation.
 pub(crate) fn uncoerced(
     pieces: &Pieces<'_>,
     database: Option<&str>,
     catalog: &Catalog,
 ) -> BTreeSet<usize> {
-    let Ok(parsed) = parse::parse(pieces) else { return BTreeSet::new() };
+    let Ok(parsed) = parse::parse(pieces) else { return in_expressions(pieces) };
     let table = |name: std::ops::Range<usize>| {
         let (database, own) = table_refs::named(pieces, &name, database)?;
         let end = table_refs::table_selector(pieces, name.end).end;
@@ -87,6 +89,35 @@ pub(crate) fn uncoerced(
     // This visitor never breaks.
     let _ = parsed.statement.walk(&mut finder);
     finder.found
+}
+
+/// Returns the strings and parameters that are certainly operands, for a statement that cannot be parsed.
+/// One that meets a column still yields to it, but no longer selects a shard.
+fn in_expressions(pieces: &Pieces<'_>) -> BTreeSet<usize> {
+    use TokenKind::{Comma, Equal, Greater, GreaterEqual, LeftParen, Less, LessEqual, NotEqual};
+    let (mut found, mut at) = (BTreeSet::new(), 1);
+    while at < pieces.len() {
+        let before = at - 1;
+        let takes_literals = pieces.is_any_word(before, PARSING)
+            || pieces.is_any_word(before, &["AGAINST", "COLUMNS"])
+            || pieces.text(before).to_ascii_uppercase().starts_with(b"ST_");
+        if takes_literals && pieces.is(at, LeftParen) {
+            at = pieces.after_parenthesis(at);
+            continue;
+        }
+        let follows_operator = pieces.is_any_word(before, BEFORE_OPERANDS)
+            || [Comma, LeftParen, Equal, NotEqual, Less, LessEqual, Greater, GreaterEqual]
+                .iter()
+                .any(|it| pieces.is(before, *it));
+        let is_string = matches!(pieces.kind(at), Some(TokenKind::String | TokenKind::Parameter));
+        let is_path = pieces.is_word(at + 1, "COLUMNS");
+        let is_count = pieces.is_word(at.saturating_sub(3), "LIMIT");
+        if is_string && follows_operator && !is_path && !is_count {
+            found.insert(at);
+        }
+        at += 1;
+    }
+    found
 }
 
 /// Operands that a server converts to one collation.

@@ -84,5 +84,9 @@ CREATE PROCEDURE passes() BEGIN DECLARE v FLOAT DEFAULT 1 / 3; EXECUTE IMMEDIATE
 CALL passes();
 #! mariadb
 DROP PROCEDURE passes;
-DROP VIEW german, narrow, dated, exact_escapes, nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
+SET NAMES utf8mb4 COLLATE utf8mb4_bin;
+CREATE VIEW unparsed AS SELECT id, IF(amount > 0, 'C', 'c') AS side, HEX(WEIGHT_STRING(ci AS CHAR(3))) AS weight, CHAR(65 USING utf8mb4) AS letter FROM entry WHERE ci <> 'q';
+SET NAMES utf8mb4;
+SELECT * FROM unparsed WHERE side = 'c' ORDER BY id;
+DROP VIEW unparsed, german, narrow, dated, exact_escapes, nested, lenient, western_cased, western, exact_filter, exact_union, exact_sums, exact;
 DROP TABLE entry;
