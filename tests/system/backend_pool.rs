@@ -10,10 +10,10 @@ use shardline_backend::{
 };
 use shardline_base::Shutdown;
 use shardline_model::{
-    catalog::{Catalog, ServerAddress, Shard},
+    catalog::{Catalog, Database, ServerAddress, Shard},
     id::ShardId,
 };
-use shardline_tests::{Server, server::account, timing};
+use shardline_tests::{Server, server::account, sql, timing};
 use shardline_wire::command::Command;
 use std::{
     sync::Arc,
@@ -82,6 +82,26 @@ async fn values(connection: &mut BackendConnection, sql: &str) -> Result<Vec<Opt
 
 async fn value(connection: &mut BackendConnection, sql: &str) -> Result<String> {
     values(connection, sql).await?.remove(0).context("NULL")
+}
+
+#[tokio::test]
+async fn a_connection_gets_the_new_collation_of_its_database() -> Result<()> {
+    let server = Server::start().await?;
+    let (pools, mut catalog) = (Pools::start(&server, 1), catalog(&server));
+    let state = SessionState::new(Names::utf8mb4(), Some("d"));
+    for (verb, collation) in [("CREATE", "latin1_bin"), ("ALTER", "utf8mb4_bin")] {
+        let change = format!("{verb} DATABASE d COLLATE {collation}");
+        sql::run(&mut server.connect().await?, &[change]).await?;
+        let (name, tables) = ("d".to_owned(), Default::default());
+        let database = Database { name, home: SHARD, collation: collation.to_owned(), tables };
+        catalog.databases.insert("d".to_owned(), Arc::new(database));
+        pools.pools.apply_catalog(&catalog);
+
+        let mut connection = pools.pools.checkout(SHARD, WITH_DATABASE).await?;
+        connection.apply(&state).await?;
+        assert_eq!(value(&mut connection, "SELECT @@collation_database").await?, collation);
+    }
+    Ok(())
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod restore;
 use crate::{
     BackendError, ConnClass, KeptTables, Login,
     abort::SocketRegistration,
+    database_collations::DatabaseCollations,
     packet::PacketSessionState,
     state::{Names, SessionState},
     statements::{BackendStatement, BackendStatementCache, SharedStatementCount},
@@ -61,6 +62,9 @@ pub struct BackendConnection {
     status: Status,
     condition: ResponseState,
     applied: SessionState,
+    pub(crate) collations: Arc<DatabaseCollations>,
+    /// The version of `collations` in which the selected database's was last known to be current.
+    collations_version: u64,
     /// The number of unanswered restore commands, and the state that they produce.
     restoring: Option<(usize, SessionState)>,
     /// The sequence id of the first response packet to the session's own command.
@@ -107,6 +111,8 @@ impl BackendConnection {
             status: opened.status,
             condition: ResponseState::Quiet,
             applied: SessionState::new(Names::utf8mb4(), None),
+            collations: Arc::default(),
+            collations_version: 0,
             restoring: None,
             after_command: 1,
             characteristics_pending: false,

@@ -9,6 +9,7 @@ mod class;
 pub mod config;
 pub mod connect;
 mod connection;
+mod database_collations;
 mod failover_wait;
 pub mod gate;
 mod half_open;

@@ -56,6 +56,7 @@ impl ShardPool {
         let config = self.config();
         let connected = connect(self.shard(), self.name(), &address, &config, class, account);
         let mut connection = connected.await?;
+        connection.collations = config.collations.clone();
         connection.count_statements(self.statements.clone());
         let cuttable = self
             .cuts

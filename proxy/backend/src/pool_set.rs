@@ -2,7 +2,9 @@
 //! background work: probes, expiry, and killing abandoned queries.
 
 use crate::{
-    BackendConnection, BackendError, ConnRequest, PooledConnection, health,
+    BackendConnection, BackendError, ConnRequest, PooledConnection,
+    database_collations::DatabaseCollations,
+    health,
     import_sources::ImportSources,
     logins::{LoginProvider, SharedLoginProvider},
     overflow::OverflowPermits,
@@ -59,6 +61,8 @@ pub struct PoolConfig {
     pub own_address: Option<SocketAddr>,
     /// Checks the servers of shards without replicas; `None` admits them all.
     pub gate: Option<Arc<dyn crate::gate::ServerGate>>,
+    /// Tells the connections when to select their database again.
+    pub collations: Arc<DatabaseCollations>,
 }
 
 impl PoolConfig {
@@ -83,6 +87,7 @@ impl PoolConfig {
             workers: 1,
             own_address: None,
             gate: None,
+            collations: Arc::default(),
         }
     }
 
@@ -175,6 +180,7 @@ impl PoolSet {
             return;
         }
         *followed = catalog.epoch;
+        self.config.load().collations.apply_catalog(catalog);
         *self.last_shard.lock() = ShardId(catalog.last_ids.shard);
         let current = self.pools.load_full();
         let mut pools: Vec<Option<Arc<ShardPool>>> = Vec::new();

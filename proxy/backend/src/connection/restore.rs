@@ -40,6 +40,7 @@ impl BackendConnection {
         &mut self,
         wanted: &SessionState,
     ) -> Result<(Restore, SessionState), BackendError> {
+        let is_outdated = wanted.database().is_some_and(|it| self.forget_if_outdated(it));
         // A stored program may have selected a database. Neither a transaction nor temporary tables
         // can change connections.
         let keeps_database = wanted.database().is_none() && self.applied.database().is_some();
@@ -55,6 +56,10 @@ impl BackendConnection {
         let wanted = closest.as_ref().unwrap_or(wanted);
         let mut restore = diff(&self.applied, wanted)
             .map_err(|source| BackendError::NotRestorable { name: self.name.clone(), source })?;
+        if is_outdated {
+            // MariaDB does not read the options of the current database again.
+            restore.commands.insert(0, RestoreCommand::InitDb("information_schema".into()));
+        }
         if let Some(role) = self.login.as_ref().and_then(|login| login.role.as_deref()) {
             let is_mariadb = self.server_version().contains("MariaDB");
             restore.change_role(role, &self.applied, wanted, is_mariadb);
@@ -70,6 +75,19 @@ impl BackendConnection {
             applied.set_next_transaction(None);
         }
         Ok((restore, applied))
+    }
+
+    /// Forgets that `database` is selected, and returns true, if its collation has changed since.
+    fn forget_if_outdated(&mut self, database: &str) -> bool {
+        let version = self.collations.version();
+        let known = std::mem::replace(&mut self.collations_version, version);
+        let is_outdated = known != version
+            && self.applied.database() == Some(database)
+            && self.collations.has_changed(database, known);
+        if is_outdated {
+            self.applied.set_database(None);
+        }
+        is_outdated
     }
 
     /// Whether responses to [`Self::queue_restore`] are outstanding.
