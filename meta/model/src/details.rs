@@ -268,6 +268,10 @@ impl Catalog {
     pub fn is_enforced_by_servers(&self, child: &Table, key: &ForeignKey) -> bool {
         self.parent_of(key).is_none_or(|parent| {
             let is_steady = match parent.kind {
+                // A joining shard may not have received the parent row yet.
+                TableKind::Broadcast if child.kind == TableKind::Broadcast => {
+                    !self.is_moving(child) && !self.apart.keys().any(|it| self.is_joining(*it))
+                }
                 TableKind::Broadcast => !self.is_moving(child),
                 TableKind::Sharded(_) | TableKind::Single { .. } => true,
             };

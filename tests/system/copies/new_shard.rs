@@ -103,6 +103,41 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_broadcast_child_finds_its_parent_while_a_shard_joins() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.p (id INT PRIMARY KEY) BROADCAST",
+            "CREATE TABLE d.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id)) BROADCAST",
+        ];
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &setup).await?;
+        let is_over = AtomicBool::new(false);
+        let add = async {
+            for name in ["s3", "s4", "s5"] {
+                ends_with(&cluster, 0, &["shard", "add", name, "--local"]).await?;
+            }
+            is_over.store(true, Ordering::Relaxed);
+            Ok(())
+        };
+        let write = async {
+            for id in (0..1_000_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                let [parent, child] =
+                    ["p", "c"].map(|it| format!("INSERT INTO d.{it} VALUES ({id})"));
+                if let Err(error) =
+                    sql::run(&mut client, &["BEGIN", &parent, &child, "COMMIT"]).await
+                {
+                    // The copy and the client may meet in a deadlock.
+                    ensure!(format!("{error:?}").contains("(1213)"), "{error:?}");
+                }
+            }
+            Ok(())
+        };
+        tokio::try_join!(add, write)?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_rolled_back_change_of_a_view_restores_its_collation_and_algorithm() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let (mut client, mut first) =

@@ -73,7 +73,11 @@ impl ControlPlane {
             ))
         };
         for database in catalog.databases.keys() {
-            let found = self.compare_programs(&catalog, database).await?;
+            // A shard that is down must not keep an operator from adding another.
+            let found = self.compare_programs(&catalog, database).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, database, "cannot compare the shards' stored programs");
+                Vec::new()
+            });
             // Proxies take views from the catalog.
             if let Some(it) = found.iter().find(|it| it.kind != "view") {
                 return refuse(format!("{database}.{}", it.name), &it.problem);

@@ -69,6 +69,7 @@ impl Topology {
             let message = format!("shard {} already exists", shard.name);
             return Err(OperationError::precondition("exists", message));
         }
+        Box::pin(self.control.require_equal_copies()).await?;
         let (primary, replicas) = self.new_server(request).await?;
         // Only that server was checked for data, which the copy would overwrite.
         if let Some(shard) = known.as_ref().filter(|shard| shard.primary != primary) {
@@ -99,7 +100,6 @@ impl Topology {
         if !request.local {
             new_server::refuse_other_zone(&mut target, &mut from).await?;
         }
-        Box::pin(self.control.require_equal_copies()).await?;
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,
