@@ -160,6 +160,14 @@ pub enum MoveError {
         /// Why the row cannot be moved.
         reason: String,
     },
+    /// A cutover would lose or break a part of the table's definition.
+    #[error("cannot replace table {table}: {reason}")]
+    Definition {
+        /// The table's name.
+        table: String,
+        /// What would be lost, and the way out.
+        reason: String,
+    },
     /// The copy that a job would delete may be the only readable one.
     #[error(
         "the serving copy of {table} cannot be read ({cause}), so the job's other copy may be the last; \
@@ -291,6 +299,7 @@ impl MoveError {
             | MoveError::Statement { .. }
             | MoveError::Log { .. }
             | MoveError::Row { .. }
+            | MoveError::Definition { .. }
             | MoveError::LastCopy { .. }
             | MoveError::RowTooLarge { .. }
             | MoveError::Collision { .. }

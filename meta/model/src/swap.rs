@@ -116,8 +116,8 @@ pub trait DefinitionSource {
         table: &Table,
     ) -> impl Future<Output = Result<Vec<Constraint>, Self::Error>> + Send;
 
-    /// Spells out `collation` for the variables of a trigger that inherit their database's.
-    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String;
+    /// Spells out `collation` wherever a trigger inherits its database's.
+    fn with_database_collation(&self, trigger: &str, sql_mode: &str, collation: &str) -> String;
 
     /// Runs a query, and returns its rows with NULL as an empty string.
     fn texts(
@@ -161,7 +161,7 @@ impl Attachments {
                 };
                 let create = match catalog.databases.get(&table.database) {
                     Some(now) if now.collation != *inherited => {
-                        S::with_variable_collation(create, sql_mode, inherited)
+                        source.with_database_collation(create, sql_mode, inherited)
                     }
                     Some(_) | None => create.clone(),
                 };

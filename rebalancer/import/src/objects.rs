@@ -17,7 +17,7 @@ use shardline_ddl::information_schema::collation_sql;
 use shardline_meta_client::MetaClient;
 use shardline_model::import::Side;
 use shardline_router::{definer::Clauses, lexer::SqlMode};
-use shardline_syntax::trigger::with_variable_collation;
+use shardline_syntax::trigger::with_database_collation;
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -145,7 +145,7 @@ impl Server {
         let now = self.value(&collation_sql(&name.0)).await?;
         let create = &event.definition.create;
         let is_older = event.definition.settings.iter().any(|it| it.database_collation != now);
-        Ok(is_older && with_variable_collation(create, event.sql_mode(), &now) != *create)
+        Ok(is_older && with_database_collation(create, event.sql_mode(), &now, true) != *create)
     }
 
     /// Returns false if the session's account had to replace the definer.

@@ -304,7 +304,8 @@ impl ShardLink {
         direction: Direction,
     ) -> Result<(), MoveError> {
         let mut session = self.take_session().await?;
-        let stop = |reason| Err(MoveError::Row { table: self.job.table.name.clone(), reason });
+        let stop =
+            |reason| Err(MoveError::Definition { table: self.job.table.name.clone(), reason });
         let names = table_names(&self.job, direction);
         let (database, unused) = &names[1];
         let programs = programs::read(&mut session, database).await?;

@@ -44,8 +44,9 @@ impl DefinitionSource for Session {
         Ok(ShownTable::parse(&read.map_err(unreadable)?).detachable_constraints(&name))
     }
 
-    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {
-        shardline_syntax::trigger::with_variable_collation(trigger, sql_mode, collation)
+    fn with_database_collation(&self, trigger: &str, sql_mode: &str, collation: &str) -> String {
+        let is_mariadb = self.family() == Family::Mariadb;
+        shardline_syntax::trigger::with_database_collation(trigger, sql_mode, collation, is_mariadb)
     }
 
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, MoveError> {
@@ -73,7 +74,7 @@ impl ShardLink {
             other.one(WHAT, &SwapStep::settings().sql).await?;
             if let Some(reason) = dry_run::rejected_key(other, table, &references).await? {
                 let reason = format!("{reason}; correct the parent and resume the job");
-                return Err(MoveError::Row { table: table.name.clone(), reason });
+                return Err(MoveError::Definition { table: table.name.clone(), reason });
             }
         }
         if !found.triggers.is_empty() {
@@ -87,7 +88,7 @@ impl ShardLink {
                 let reason = format!(
                     "trigger '{name}' names column '{column}', which the table would lose; drop the trigger and resume the job"
                 );
-                return Err(MoveError::Row { table: table.name.clone(), reason });
+                return Err(MoveError::Definition { table: table.name.clone(), reason });
             }
         }
         self.session = Some(session);

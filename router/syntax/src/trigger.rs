@@ -2,7 +2,10 @@
 
 use crate::ddl::{ShownTable, splice};
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
+
+const STRING_TYPES: &str =
+    "CHAR CHARACTER VARCHAR VARCHARACTER TINYTEXT TEXT MEDIUMTEXT LONGTEXT LONG ENUM SET";
 
 /// The `NEW` and `OLD` columns in a trigger's text that the table lacks, in lower case. A server keeps
 /// such a trigger, but does not create it again.
@@ -22,31 +25,101 @@ pub fn missing_columns(text: &str, sql_mode: &str, table: &ShownTable<'_>) -> BT
         .collect()
 }
 
-/// Spells out the database's `collation` for the string variables that inherit it.
-pub fn with_variable_collation(text: &str, sql_mode: &str, collation: &str) -> String {
+/// Spells out the database's `collation` wherever a program inherits it: in the types of variables and
+/// of MariaDB's `JSON_TABLE` columns, and in the system variables that name it.
+pub fn with_database_collation(
+    text: &str,
+    sql_mode: &str,
+    collation: &str,
+    is_mariadb: bool,
+) -> String {
     let Some(tokens) = tokenize(text, sql_mode) else { return text.to_owned() };
-    let is_any = |at: usize, words: &str| words.split(' ').any(|it| tokens.is_keyword(at, it));
     let character_set = collation.split('_').next().unwrap_or(collation);
-    let edits = (0..tokens.len()).filter(|at| is_any(*at, "DECLARE")).filter_map(|declare| {
-        let start =
-            (declare + 2..).step_by(2).find(|at| tokens.kind(*at) != Some(TokenKind::Comma))?;
-        let end = (start..tokens.len())
-            .find(|at| is_any(*at, "DEFAULT") || tokens.kind(*at) == Some(TokenKind::Semicolon))?;
-        let has = |words: &str| (start + 1..end).any(|at| is_any(at, words));
-        if !is_any(start, "CHAR CHARACTER VARCHAR TINYTEXT TEXT MEDIUMTEXT LONGTEXT LONG ENUM SET")
-            || has("SET CHARSET COLLATE ASCII UNICODE BYTE VARBINARY")
+    let mut edits = Vec::new();
+    for range in declared_types(&tokens, is_mariadb) {
+        let find =
+            |words: &str| (range.start + 1..range.end).find(|at| is_any(&tokens, *at, words));
+        let default = find("COLLATE").filter(|at| tokens.is_keyword(at + 1, "DEFAULT"));
+        if !is_any(&tokens, range.start, STRING_TYPES)
+            || find("SET CHARSET ASCII UNICODE BYTE VARBINARY").is_some()
+            || find("COLLATE") != default
         {
-            return None;
+            continue;
         }
-        let collate = if has("BINARY") || collation == character_set {
-            String::new()
-        } else {
-            format!(" COLLATE {collation}")
+
+        let end = tokens[default.unwrap_or(range.end) - 1].span.range().end;
+        let mut clause = format!(" CHARACTER SET {character_set} ");
+        // MySQL ignores BINARY without a character set.
+        let ignored = find("BINARY").filter(|_| !is_mariadb);
+        if collation != character_set && default.is_none() && find("BINARY") == ignored {
+            clause += &format!("COLLATE {collation} ");
+        }
+        edits.push((ignored.map_or(end..end, |at| tokens[at].span.range()), clause));
+    }
+
+    for at in (1..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::SystemVariable)) {
+        let variable = String::from_utf8_lossy(tokens.text(at)).to_lowercase();
+        let name = ["@@session.", "@@local.", "@@"].iter().find_map(|it| variable.strip_prefix(it));
+        let value = match name {
+            Some("collation_database") => collation,
+            Some("character_set_database") => character_set,
+            _ => continue,
         };
-        let end = tokens.tokens[end - 1].span.end as usize;
-        Some((end..end, format!(" CHARACTER SET {character_set}{collate} ")))
-    });
+        let is_assigned = tokens.is_keyword(at - 1, "SET");
+        edits.extend(
+            (!is_assigned).then(|| (tokens[at].span.range(), format!("(_utf8mb3'{value}')"))),
+        );
+    }
+    edits.sort_by_key(|(range, _)| range.start);
     String::from_utf8_lossy(&splice(text.as_bytes(), edits)).into_owned()
+}
+
+/// Returns the tokens of each declared type.
+fn declared_types(tokens: &Tokens<'_>, is_mariadb: bool) -> Vec<Range<usize>> {
+    let is = |at: usize, kind| tokens.kind(at) == Some(kind);
+    let mut starts = Vec::new();
+    for at in 0..tokens.len() {
+        if tokens.is_keyword(at, "DECLARE") {
+            starts.extend((at + 2..).step_by(2).find(|at| !is(*at, TokenKind::Comma)));
+        }
+        let declares_list = tokens.is_keyword(at, "CURSOR")
+            || (is_mariadb && tokens.is_keyword(at, "COLUMNS"))
+            || (tokens.is_keyword(at, "ROW") && starts.contains(&at));
+        if declares_list && is(at + 1, TokenKind::LeftParen) {
+            let mut before = at + 1;
+            while is(before, TokenKind::LeftParen) || is(before, TokenKind::Comma) {
+                starts.push(before + 2 + usize::from(tokens.is_keyword(before + 1, "IN")));
+                before = end_of_item(tokens, before + 1, |_| false);
+            }
+        }
+    }
+
+    let ends_type = |at: usize| {
+        is_any(tokens, at, "DEFAULT PATH EXISTS") && !tokens.is_keyword(at - 1, "COLLATE")
+    };
+    Vec::from_iter(starts.into_iter().map(|start| start..end_of_item(tokens, start, ends_type)))
+}
+
+/// Returns the first token from `start` on, outside parentheses, that ends an item of a list.
+fn end_of_item(tokens: &Tokens<'_>, start: usize, is_end: impl Fn(usize) -> bool) -> usize {
+    let mut depth = 0_usize;
+    let end = (start..tokens.len()).find(|at| match tokens.kind(*at) {
+        Some(TokenKind::LeftParen) => {
+            depth += 1;
+            false
+        }
+        Some(TokenKind::RightParen) if depth > 0 => {
+            depth -= 1;
+            false
+        }
+        Some(TokenKind::RightParen | TokenKind::Comma | TokenKind::Semicolon) => depth == 0,
+        _ => depth == 0 && is_end(*at),
+    });
+    end.unwrap_or(tokens.len())
+}
+
+fn is_any(tokens: &Tokens<'_>, at: usize, words: &str) -> bool {
+    words.split(' ').any(|it| tokens.is_keyword(at, it))
 }
 
 fn tokenize<'a>(text: &'a str, sql_mode: &str) -> Option<Tokens<'a>> {

@@ -77,6 +77,48 @@ async fn programs_keep_their_collations_and_their_names_ignore_accents() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_trigger_keeps_every_inherited_collation() -> Result<()> {
+    let cluster = start().await?;
+    let mut client = cluster.connect(0).await?;
+    let mut uses = vec![
+        ("DECLARE v VARCHARACTER(5) DEFAULT ''", "COLLATION(v)"),
+        ("DECLARE u, v CHAR(5) BINARY DEFAULT ''", "COLLATION(v)"),
+        ("DO 0", "CONCAT(@@collation_database, @@SESSION.character_set_database)"),
+        (
+            "DO 0",
+            "(SELECT COLLATION(a) FROM JSON_TABLE('[1]', '$[*]' COLUMNS (n INT PATH '$', a CHAR(5) PATH '$')) j)",
+        ),
+    ];
+    if !is_mysql() {
+        uses.extend([
+            ("DECLARE v CHAR(5) COLLATE DEFAULT DEFAULT ''", "COLLATION(v)"),
+            ("DECLARE v ROW (n DECIMAL(3, 1), a TEXT)", "COLLATION(v.a)"),
+            ("DECLARE r TEXT; DECLARE c CURSOR (p CHAR(5)) FOR SELECT COLLATION(p); OPEN c(''); FETCH c INTO r", "r"),
+        ]);
+    }
+    let blocks = uses.iter().map(|(declarations, value)| {
+        format!("BEGIN {declarations}; SET NEW.s = CONCAT_WS(' ', NEW.s, {value}); END;")
+    });
+    let setup = [
+        "ALTER DATABASE d COLLATE latin1_german1_ci",
+        "CREATE TABLE d.u (id INT PRIMARY KEY, s TEXT CHARSET utf8mb4) SINGLE ON s1",
+        &format!(
+            "CREATE TRIGGER d.h BEFORE INSERT ON d.u FOR EACH ROW BEGIN {} END",
+            String::from_iter(blocks)
+        ),
+        "ALTER DATABASE d COLLATE utf8mb4_bin",
+    ];
+    sql::run(&mut client, &setup).await?;
+    sql::run(&mut client, &["INSERT INTO d.u (id) VALUES (1)"]).await?;
+    let expected = sql::value(&mut client, "SELECT s FROM d.u").await?;
+    ensure!(expected.starts_with("latin1_german1_ci"), "{expected}");
+
+    sql::run(&mut client, &["TRUNCATE d.u", "INSERT INTO d.u (id) VALUES (1)"]).await?;
+    assert_eq!(sql::value(&mut client, "SELECT s FROM d.u").await?, expected);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_replacement_keeps_the_old_program() -> Result<()> {
     let mut cluster = start().await?;
     let mut client = cluster.connect(0).await?;

@@ -69,8 +69,9 @@ impl DefinitionSource for ShardDefinitions {
         Ok(ShownTable::parse(&definition).detachable_constraints(&name))
     }
 
-    fn with_variable_collation(trigger: &str, sql_mode: &str, collation: &str) -> String {
-        shardline_syntax::trigger::with_variable_collation(trigger, sql_mode, collation)
+    fn with_database_collation(&self, trigger: &str, sql_mode: &str, collation: &str) -> String {
+        let is_mariadb = self.0.server_version().contains("MariaDB");
+        shardline_syntax::trigger::with_database_collation(trigger, sql_mode, collation, is_mariadb)
     }
 
     async fn texts(&mut self, sql: &str) -> Result<Vec<Vec<String>>, ControlError> {

@@ -35,7 +35,7 @@ use shardline_router::{
     utf8_literal,
 };
 use shardline_router::{definer::Clauses, reserved::ROW_BY_ROW, trigger::BodyTraits};
-use shardline_syntax::trigger::with_variable_collation;
+use shardline_syntax::trigger::with_database_collation;
 
 /// The FROM and WHERE clauses for the triggers from before cluster version 4, or from a server.
 const UNRECORDED: &str =
@@ -170,7 +170,8 @@ impl Session {
         };
         let (catalog, is_mariadb) = (self.exec.catalog(), self.exec.mode.is_mariadb());
         if let Some(database) = catalog.databases.get(&name.database) {
-            trigger.body = with_variable_collation(body, &trigger.sql_mode, &database.collation);
+            trigger.body =
+                with_database_collation(body, &trigger.sql_mode, &database.collation, is_mariadb);
         }
         let is_recorded = catalog.has_all_details();
         let condition = if *if_not_exists { "IF NOT EXISTS " } else { "" };

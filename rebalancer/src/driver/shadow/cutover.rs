@@ -98,7 +98,7 @@ impl ShadowRun {
                 );
                 return Err((
                     at,
-                    crate::MoveError::Row { table: self.job.table.name.clone(), reason },
+                    MoveError::Definition { table: self.job.table.name.clone(), reason },
                 ));
             }
         }
