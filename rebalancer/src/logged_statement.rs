@@ -2,7 +2,7 @@
 
 use shardline_binlog::control::Query;
 use shardline_replicate::logged::LoggedStatement;
-use shardline_syntax::ddl::{Name, Subject};
+use shardline_syntax::ddl::{AlterSpec, AlterTable, DropKind, Name, Subject};
 
 /// What a statement does to a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,5 +38,18 @@ pub(crate) fn effect_on(query: &Query, database: &str, table: &str) -> Option<Ef
     } else {
         Effect::Definition
     };
-    subject.tables().into_iter().any(is_table).then_some(effect)
+    (subject.tables().into_iter().any(is_table) && !only_moves_foreign_keys(query))
+        .then_some(effect)
+}
+
+/// Whether a statement only drops or adds foreign keys, as the cutover of their parent does. That changes
+/// no row, and a verification compares the keys.
+fn only_moves_foreign_keys(query: &Query) -> bool {
+    let is_harmless = |spec: &AlterSpec| {
+        matches!(spec, AlterSpec::Drop { kind: DropKind::ForeignKey, .. })
+            || matches!(spec, AlterSpec::Add(element) if element.is_foreign_key())
+            || matches!(spec, AlterSpec::RenameIndex(old, new) if old == new)
+    };
+    let alter = AlterTable::parse(&query.sql, Default::default());
+    alter.is_some_and(|it| !it.ignores && !it.specs.is_empty() && it.specs.iter().all(is_harmless))
 }

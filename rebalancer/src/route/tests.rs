@@ -35,6 +35,7 @@ fn ddl_and_statements_on_moving_tables_stop_the_move() {
         ("", "/* c */ alter table `d`.`T` engine=innodb"),
         ("x", "RENAME TABLE d.u TO d.t"),
         ("d", "TRUNCATE t"),
+        ("d", "ALTER TABLE t DROP FOREIGN KEY f, DROP c"),
         ("d", "ALTER TABLE u EXCHANGE PARTITION p WITH TABLE t"),
         ("d", "SET STATEMENT lock_wait_timeout = 1 FOR DROP INDEX i ON t"),
         ("d", "DROP TABLE IF EXISTS `a`,`t` /* generated */"),
@@ -49,6 +50,7 @@ fn ddl_and_statements_on_moving_tables_stop_the_move() {
     assert!(matches!(found, Err(MoveError::Statement { .. })), "{found:?}");
     for (database, sql) in [
         ("d", "ALTER TABLE tt ADD t1 INT"),
+        ("d", "ALTER TABLE t DROP FOREIGN KEY f"),
         ("x", "ALTER TABLE t ADD c INT"),
         ("d", "CREATE TEMPORARY TABLE t (a INT)"),
         ("d", "DROP TEMPORARY TABLE t"),
