@@ -7,6 +7,7 @@ mod compare;
 mod conversion;
 mod definitions;
 mod dropped_values;
+mod foreign_keys;
 mod generated;
 mod link;
 mod members;

@@ -4,6 +4,11 @@
 use super::ShadowJob;
 use crate::{MoveError, session::Session, state::Direction};
 use shardline_binlog::literal;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    sql::quote_string,
+    swap::DefinitionSource,
+};
 use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeSet;
 
@@ -78,6 +83,34 @@ impl Definitions {
         let of_live = live.difference(&unused).last().map(|it| describe("it", it));
         of_live.or(unused.difference(&live).last().map(|it| describe("its shadow table", it)))
     }
+}
+
+/// Names a foreign key to `table` that only the server has. It would follow the outgoing table's rename.
+pub(super) async fn unknown_child(
+    session: &mut Session,
+    catalog: &Catalog,
+    table: &Table,
+) -> Result<Option<String>, MoveError> {
+    let sql = format!(
+        "SELECT constraint_schema, table_name, constraint_name, unique_constraint_schema, \
+         referenced_table_name FROM information_schema.referential_constraints \
+         WHERE unique_constraint_schema = {} AND referenced_table_name = {}",
+        quote_string(&table.database),
+        quote_string(&table.name)
+    );
+    let known = catalog.children_of(table);
+    let is_unknown = |row: &&Vec<String>| {
+        // The server's comparison ignores letter case.
+        row[3..] == [table.database.as_str(), &table.name]
+            && !known
+                .iter()
+                .any(|(child, key)| row[..3] == [child.database.as_str(), &child.name, &key.name])
+    };
+    let rows = DefinitionSource::texts(session, &sql).await?;
+    Ok(rows
+        .iter()
+        .find(is_unknown)
+        .map(|row| format!("'{}' of table {}.{}", row[2], row[0], row[1])))
 }
 
 /// Returns each line that was added or removed, and whether it was added.

@@ -29,6 +29,7 @@ use shardline_binlog::{
 };
 use shardline_codec::virtual_index::zone_dependent_indexes;
 use shardline_model::{
+    catalog::Catalog,
     id::ShardId,
     replay::is_unlogged,
     shadow::{RowMapping, Version},
@@ -180,6 +181,7 @@ impl ShardLink {
     ) -> Result<(), MoveError> {
         // A cutover that an earlier release has begun may end here.
         session.one(WHAT, definitions::TABLE).await?;
+        self.use_client_database(session).await;
         let definitions = Definitions::read(session, &table_names(&self.job, direction)).await?;
         definitions.save(session, &self.job, direction).await?;
 
@@ -189,6 +191,14 @@ impl ShardLink {
         session.one(WHAT, &replay::save_position(&self.job, direction, &gtids)).await?;
         self.start = Some((server, position));
         Ok(())
+    }
+
+    /// A default may call DATABASE(), which MariaDB may evaluate when it opens the table.
+    async fn use_client_database(&self, session: &mut Session) {
+        if let Some(database) = &self.job.settings.database {
+            // The database may have been dropped since.
+            let _ = session.one(WHAT, &format!("USE {}", quote_identifier(database))).await;
+        }
     }
 
     /// Starts or resumes copying in `direction`.
@@ -223,11 +233,7 @@ impl ShardLink {
             }
         };
         session.run(WHAT, WRITING.as_bytes()).await?;
-        if let Some(database) = &job.settings.database {
-            // A default may call DATABASE(), which MariaDB may evaluate when it opens the table.
-            // The database may have been dropped since.
-            let _ = session.one(WHAT, &format!("USE {}", quote_identifier(database))).await;
-        }
+        self.use_client_database(&mut session).await;
         let names = table_names(&job, direction);
         let identity = mapping.identity.iter().map(|column| column.source.clone()).collect();
         let source = read_table(&mut session, &names[0], identity).await?;
@@ -297,10 +303,10 @@ impl ShardLink {
         Ok(changes > 0 || !replay.copier.progress().done)
     }
 
-    /// Fails if a version of the table was changed directly on the server. `known` is the catalog's.
+    /// Fails if a version of the table was changed, or is referenced, directly on the server.
     pub(crate) async fn check_definitions(
         &mut self,
-        known: &shardline_model::catalog::Table,
+        catalog: &Catalog,
         direction: Direction,
     ) -> Result<(), MoveError> {
         let mut session = self.take_session().await?;
@@ -313,6 +319,13 @@ impl ShardLink {
             return stop(format!(
                 "its shadow table has the trigger {}; drop that, then resume the job",
                 trigger.name
+            ));
+        }
+
+        let known = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
+        if let Some(key) = definitions::unknown_child(&mut session, catalog, known).await? {
+            return stop(format!(
+                "foreign key {key} was created directly on the server; drop that, then resume the job"
             ));
         }
 

@@ -1,6 +1,6 @@
 //! The steps of a schema change's cutover on one shard.
 
-use super::{ShardLink, replay::SIDE};
+use super::{ShardLink, foreign_keys::Incoming, replay::SIDE};
 use crate::{
     MoveError,
     cutover_preparation::Anchors,
@@ -12,6 +12,7 @@ use shardline_binlog::Family;
 use shardline_codec::definition::read_expressions;
 use shardline_model::{
     catalog::{Catalog, Table},
+    change::Change,
     sql::quote_qualified,
     swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
@@ -59,11 +60,12 @@ impl DefinitionSource for Session {
 
 impl ShardLink {
     /// Reads the foreign keys and triggers that must stay with the table's name. Fails if one
-    /// could not be created again on the table that `direction` puts in place.
+    /// could not be created again on the table that `direction` puts in place, with these catalog `changes`.
     pub(crate) async fn attachments(
         &mut self,
         catalog: &Catalog,
         direction: Direction,
+        changes: &[Change],
     ) -> Result<Attachments, MoveError> {
         let mut session = self.take_session().await?;
         let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
@@ -77,19 +79,23 @@ impl ShardLink {
                 return Err(MoveError::Definition { table: table.name.clone(), reason });
             }
         }
-        if !found.triggers.is_empty() {
-            let show = format!("SHOW CREATE TABLE {}", self.job.versions(direction).0);
-            let incoming = session.one(WHAT, &show).await?.text(1).unwrap_or_default();
-            let incoming = ShownTable::parse(&incoming);
-            for TriggerDefinition { name, create, sql_mode, .. } in &found.triggers {
-                let Some(column) = missing_columns(create, sql_mode, &incoming).pop_first() else {
-                    continue;
-                };
-                let reason = format!(
-                    "trigger '{name}' names column '{column}', which the table would lose; drop the trigger and resume the job"
-                );
-                return Err(MoveError::Definition { table: table.name.clone(), reason });
-            }
+
+        let show = format!("SHOW CREATE TABLE {}", self.job.versions(direction).0);
+        let shown = session.one(WHAT, &show).await?.text(1).unwrap_or_default();
+        let shown = ShownTable::parse(&shown);
+        let incoming =
+            self.job.mapping(direction).map(|mapping| Incoming { shown: &shown, mapping, changes });
+        if let Some(reason) = incoming.and_then(|it| it.conflict(catalog, table)) {
+            return Err(MoveError::Definition { table: table.name.clone(), reason });
+        }
+        for TriggerDefinition { name, create, sql_mode, .. } in &found.triggers {
+            let Some(column) = missing_columns(create, sql_mode, &shown).pop_first() else {
+                continue;
+            };
+            let reason = format!(
+                "trigger '{name}' names column '{column}', which the table would lose; drop the trigger and resume the job"
+            );
+            return Err(MoveError::Definition { table: table.name.clone(), reason });
         }
         self.session = Some(session);
         Ok(found)

@@ -128,7 +128,7 @@ mod slow {
                     sql::run(&mut client, &["BEGIN", &parent, &child, "COMMIT"]).await
                 {
                     // The copy and the client may meet in a deadlock.
-                    ensure!(format!("{error:?}").contains("(1213)"), "{error:?}");
+                    ensure!(format!("{error:?}").contains("ERROR 1213"), "{error:?}");
                 }
             }
             Ok(())

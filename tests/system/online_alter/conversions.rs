@@ -1,6 +1,6 @@
 //! An online ALTER stores what the server's own would, and no cutover accepts a changed copy.
 
-use super::{reach, start, steer};
+use super::{fails_with, reach, start, steer};
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{
@@ -342,33 +342,27 @@ mod slow {
         let set_default =
             |value: u8| format!("ALTER TABLE _shardline.{copy} ALTER m SET DEFAULT {value}");
 
-        let fails_with = async |text: &str| {
-            let has_failed = async || {
-                let jobs =
-                    sql::rows(&mut cluster.connect().await?, "SHOW JOBS").await?.concat().join(" ");
-                ensure!(jobs.contains(text), "{jobs}");
-                Ok(())
-            };
-            wait::until("the job fails", HANG, has_failed).await
-        };
-
         sql::run(&mut server, &[set_default(100)]).await?;
         steer(&mut proxy, "cutover", &job).await?;
-        fails_with("its shadow table has gained \"`m`").await?;
+        fails_with(&mut proxy, &job, "its shadow table has gained \"`m`").await?;
         sql::run(&mut server, &[&set_default(0), "ALTER TABLE d.t ADD late INT"]).await?;
         steer(&mut proxy, "resume", &job).await?;
-        fails_with("its column late was added directly").await?;
+        fails_with(&mut proxy, &job, "its column late was added directly").await?;
         sql::run(&mut server, &["ALTER TABLE d.t DROP late, ADD UNIQUE u (n)"]).await?;
         steer(&mut proxy, "resume", &job).await?;
-        fails_with("it has gained \"UNIQUE KEY `u`").await?;
-        sql::run(&mut server, &["ALTER TABLE d.t DROP KEY u"]).await?;
+        fails_with(&mut proxy, &job, "it has gained \"UNIQUE KEY `u`").await?;
+        let child = "CREATE TABLE d.c (id INT, CONSTRAINT f FOREIGN KEY (id) REFERENCES t (id))";
+        sql::run(&mut server, &["ALTER TABLE d.t DROP KEY u", child]).await?;
+        steer(&mut proxy, "resume", &job).await?;
+        fails_with(&mut proxy, &job, "foreign key 'f' of table d.c was created directly").await?;
+        sql::run(&mut server, &["DROP TABLE d.c"]).await?;
         steer(&mut proxy, "resume", &job).await?;
         reach(&mut proxy, &job, "watching").await?;
 
         sql::run(&mut server, &["SET sql_log_bin = 0", "ALTER TABLE d.t ALTER m SET DEFAULT 7"])
             .await?;
         steer(&mut proxy, "rollback", &job).await?;
-        fails_with("it has gained \"`m`").await?;
+        fails_with(&mut proxy, &job, "it has gained \"`m`").await?;
         sql::run(&mut server, &["ALTER TABLE d.t ALTER m SET DEFAULT 0"]).await?;
         steer(&mut proxy, "resume", &job).await?;
         reach(&mut proxy, &job, "rolled back").await

@@ -4,6 +4,7 @@ mod conversions;
 mod hostile;
 mod keys;
 mod load;
+mod related_tables;
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
@@ -75,6 +76,14 @@ pub(crate) async fn reach(client: &mut Conn, job: &str, phase: &str) -> Result<(
     });
     let row = row.await?;
     ensure!(row.get(PHASE).is_some_and(|cell| cell == phase), "{row:?}");
+    Ok(())
+}
+
+/// Waits until a job has failed with an error that contains `text`.
+async fn fails_with(client: &mut Conn, job: &str, text: &str) -> Result<()> {
+    reach(client, job, "failed").await?;
+    let row = sql::rows(client, "SHOW JOBS").await?.into_iter().find(|row| row[0] == job);
+    ensure!(row.as_ref().is_some_and(|it| it.concat().contains(text)), "{row:?}");
     Ok(())
 }
 

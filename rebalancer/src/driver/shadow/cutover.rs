@@ -52,11 +52,14 @@ impl ShadowRun {
         direction: Direction,
     ) -> Result<(), ShardError> {
         let catalog = Catalog::clone(&self.driver.meta.catalog());
-        let attachments =
-            self.links[0].attachments(&catalog, direction).await.map_err(|error| (0, error))?;
-        let attachments = Arc::new(attachments);
-        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
-        all(join_all(self.links.iter_mut().map(|it| it.check_definitions(table, direction))).await)?;
+        let changes = match direction {
+            Direction::Forward => &one.work.changes,
+            Direction::Reverse => &self.job.shadow.reverse_changes,
+        };
+        let attachments = self.links[0].attachments(&catalog, direction, changes).await;
+        let attachments = Arc::new(attachments.map_err(|error| (0, error))?);
+        all(join_all(self.links.iter_mut().map(|it| it.check_definitions(&catalog, direction)))
+            .await)?;
         self.compare_triggers().await?;
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();

@@ -1,0 +1,94 @@
+//! Foreign keys from and to a table may change, and their tables may move, while its job is open.
+
+mod slow {
+    use crate::{
+        online_alter::{fails_with, reach, start, steer},
+        operations::ends_with,
+    };
+    use anyhow::Result;
+    use mysql_async::Conn;
+    use shardline_tests::{UpCluster, sql};
+
+    async fn create(cluster: &UpCluster) -> Result<Conn> {
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE p (id INT PRIMARY KEY, a INT, b INT, n INT, UNIQUE (a), UNIQUE (b)) BROADCAST",
+            "CREATE TABLE c (id INT PRIMARY KEY, p INT NOT NULL, n INT, \
+             CONSTRAINT f FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE) SHARD BY HASH (id)",
+            "INSERT INTO p VALUES (1, 1, 2, 0), (2, 2, 1, 0)",
+            "INSERT INTO c VALUES (1, 1, 0), (2, 2, 0), (3, 2, 0)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        Ok(client)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_renamed_parent_stops_the_cutover_and_the_rollback() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = create(&cluster).await?;
+        let job = start(&mut client, "ALTER TABLE c MODIFY n BIGINT ASYNC UNTIL READY").await?;
+        reach(&mut client, &job, "ready").await?;
+
+        for (rename, back, action, state) in [
+            (
+                "ALTER TABLE p RENAME COLUMN id TO k",
+                "ALTER TABLE p RENAME COLUMN k TO id",
+                "cutover",
+                "watching",
+            ),
+            ("RENAME TABLE p TO q", "RENAME TABLE q TO p", "rollback", "rolled back"),
+        ] {
+            sql::run(&mut client, &[rename]).await?;
+            steer(&mut client, action, &job).await?;
+            fails_with(&mut client, &job, "the parent of foreign key 'f'").await?;
+            sql::run(&mut client, &[back]).await?;
+            steer(&mut client, "resume", &job).await?;
+            reach(&mut client, &job, state).await?;
+        }
+
+        sql::run(&mut client, &["DELETE FROM p WHERE id = 2"]).await?;
+        assert_eq!(sql::rows(&mut client, "SELECT id FROM c").await?, [["1"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_key_on_a_changing_column_stops_the_cutover() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = create(&cluster).await?;
+        for change in ["CHANGE a b INT, CHANGE b a INT", "MODIFY a BIGINT", "DROP KEY a"] {
+            let job =
+                start(&mut client, &format!("ALTER TABLE p {change} ASYNC UNTIL READY")).await?;
+            reach(&mut client, &job, "ready").await?;
+            let child = "CREATE TABLE late (a INT, CONSTRAINT g FOREIGN KEY (a) REFERENCES p (a))";
+            sql::run(&mut client, &[child]).await?;
+
+            steer(&mut client, "cutover", &job).await?;
+            fails_with(&mut client, &job, "foreign key 'g' of table late").await?;
+            sql::run(&mut client, &["DROP TABLE late"]).await?;
+            steer(&mut client, "resume", &job).await?;
+            reach(&mut client, &job, "watching").await?;
+            steer(&mut client, "rollback", &job).await?;
+            reach(&mut client, &job, "rolled back").await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_cutover_of_a_parent_does_not_stop_the_reshard_of_its_child() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = create(&cluster).await?;
+        let reshard = start(&mut client, "ALTER TABLE c SINGLE ASYNC").await?;
+        reach(&mut client, &reshard, "watching").await?;
+        let alter = start(&mut client, "ALTER TABLE p MODIFY n BIGINT ASYNC").await?;
+        reach(&mut client, &alter, "watching").await?;
+
+        sql::run(&mut client, &["DELETE FROM p WHERE id = 2"]).await?;
+        steer(&mut client, "rollback", &reshard).await?;
+        reach(&mut client, &reshard, "rolled back").await?;
+        assert_eq!(sql::rows(&mut client, "SELECT id FROM c").await?, [["1"]]);
+        ends_with(&cluster, 0, &["rebalance", "finish", &alter, "--yes"]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
+    }
+}
