@@ -39,19 +39,23 @@ pub fn with_database_collation(
     for range in declared_types(&tokens, is_mariadb) {
         let find =
             |words: &str| (range.start + 1..range.end).find(|at| is_any(&tokens, *at, words));
-        let default = find("COLLATE").filter(|at| tokens.is_keyword(at + 1, "DEFAULT"));
+        // These collations name no character set.
+        let relative = find("COLLATE").filter(|at| {
+            let name = String::from_utf8_lossy(tokens.text(at + 1)).to_lowercase();
+            name == "default" || name.trim_start_matches(['\'', '"', '`']).starts_with("uca1400_")
+        });
         if !is_any(&tokens, range.start, STRING_TYPES)
             || find("SET CHARSET ASCII UNICODE BYTE VARBINARY").is_some()
-            || find("COLLATE") != default
+            || find("COLLATE") != relative
         {
             continue;
         }
 
-        let end = tokens[default.unwrap_or(range.end) - 1].span.range().end;
+        let end = tokens[relative.unwrap_or(range.end) - 1].span.range().end;
         let mut clause = format!(" CHARACTER SET {character_set} ");
         // MySQL ignores BINARY without a character set.
         let ignored = find("BINARY").filter(|_| !is_mariadb);
-        if collation != character_set && default.is_none() && find("BINARY") == ignored {
+        if collation != character_set && relative.is_none() && find("BINARY") == ignored {
             clause += &format!("COLLATE {collation} ");
         }
         edits.push((ignored.map_or(end..end, |at| tokens[at].span.range()), clause));
@@ -125,4 +129,20 @@ fn is_any(tokens: &Tokens<'_>, at: usize, words: &str) -> bool {
 fn tokenize<'a>(text: &'a str, sql_mode: &str) -> Option<Tokens<'a>> {
     let mode = SqlMode::parse(sql_mode).unwrap_or_default();
     Lexer::tokenize(text.as_bytes(), SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collation_without_a_character_set_gets_that_of_the_database() {
+        let spelled = |text| with_database_collation(text, "", "utf8mb3_bin", true);
+        assert_eq!(
+            spelled("BEGIN DECLARE v CHAR(4) COLLATE uca1400_as_cs; END"),
+            "BEGIN DECLARE v CHAR(4) CHARACTER SET utf8mb3  COLLATE uca1400_as_cs; END"
+        );
+        let complete = "BEGIN DECLARE v CHAR(4) COLLATE utf8mb4_uca1400_as_cs; END";
+        assert_eq!(spelled(complete), complete);
+    }
 }

@@ -202,8 +202,11 @@ impl Session {
                     self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
                 }
             }
-            DdlKind::AlterDatabase { .. }
-            | DdlKind::CreateTable { .. }
+            DdlKind::AlterDatabase { .. } => {
+                affected_rows = 1;
+                self.change_schema(ddl, deadline).await?;
+            }
+            DdlKind::CreateTable { .. }
             | DdlKind::AlterTable { .. }
             | DdlKind::TruncateTable { .. }
             | DdlKind::CreateView { .. }

@@ -100,4 +100,7 @@ CALL variables_padded.bytes();
 -- One shard runs this body. MariaDB reports an open cursor in the result that follows a FETCH.
 CREATE PROCEDURE variables_padded.fetches() BEGIN DECLARE v VARCHAR(9); DECLARE c CURSOR FOR SELECT s FROM western WHERE id = 1; OPEN c; FETCH c INTO v; CLOSE c; SELECT v; END;
 CALL variables_padded.fetches();
+CREATE PROCEDURE variables_padded.older() SELECT CONCAT(@@collation_database) AS name, COUNT(*) AS n FROM western;
+ALTER DATABASE variables_padded COLLATE latin1_bin;
+CALL variables_padded.older();
 DROP DATABASE variables_padded;

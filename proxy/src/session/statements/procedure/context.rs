@@ -25,6 +25,7 @@ use shardline_router::{
     procedure::{Procedure, with_declared_types},
     stored_text::with_exact_strings,
 };
+use shardline_syntax::trigger::with_database_collation;
 use shardline_wire::{OkPacket, status::Status};
 use std::{
     sync::Arc,
@@ -204,6 +205,13 @@ impl Session {
         let clauses =
             Clauses::of(create.as_bytes(), mode).as_shown_in(&name.database, &self.exec.catalog());
         let catalog = self.exec.catalog();
+        let inherited = text(5).unwrap_or_default();
+        let create = match catalog.databases.get(&name.database) {
+            Some(now) if !inherited.is_empty() && now.collation != inherited => {
+                with_database_collation(&create, &sql_mode, &inherited, mode.is_mariadb())
+            }
+            Some(_) | None => create,
+        };
         let create = with_declared_types(create.as_bytes(), mode, &name.database, &catalog);
         Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
@@ -211,7 +219,7 @@ impl Session {
             sql_mode,
             mode,
             collation: text(4).unwrap_or_else(|| self.exec.state.names().collation().to_owned()),
-            database_collation: text(5).unwrap_or_default(),
+            database_collation: inherited,
         })
     }
 
