@@ -69,21 +69,28 @@ impl<H: Host> Run<'_, H> {
             return Ok(outcome);
         }
         let mut total = self.change_locked(change).await?;
-        // On MariaDB, the rows that DELETE IGNORE skips do not count towards its LIMIT.
-        let is_delete = total.counts.is_none() && self.settings.mode.is_mariadb();
+        let is_delete = total.counts.is_none();
         let Some((order, limit)) = split_limit(&change.order_and_limit).filter(|_| is_delete)
         else {
             return Ok(total);
         };
-        let mut offset = 0;
-        while self.skipped > offset && total.affected < limit {
-            offset = self.skipped;
-            let rest = format!("LIMIT {offset}, {}", limit - total.affected);
+
+        // The rows that a cascade has deleted first do not count towards the LIMIT. On MariaDB, nor do
+        // those that IGNORE skips.
+        let mut replaced = 0;
+        loop {
+            let ignored = if self.settings.mode.is_mariadb() { self.skipped } else { 0 };
+            let (uncounted, counted) =
+                (ignored + self.vanished, total.affected + self.skipped - ignored);
+            if uncounted == replaced || counted >= limit {
+                return Ok(total);
+            }
+            replaced = uncounted;
+            let rest = format!("LIMIT {}, {}", self.skipped, limit - counted);
             let order_and_limit = [order, rest.as_bytes()].concat();
             let more = self.change_locked(&Change { order_and_limit, ..change.clone() }).await?;
             total.affected += more.affected;
         }
-        Ok(total)
     }
 
     async fn change_locked(&mut self, change: &Change) -> Result<Outcome, H::Failure> {
@@ -321,6 +328,7 @@ impl<H: Host> Run<'_, H> {
             for row in rows {
                 current.extend(self.current(info, row.clone()).await?);
             }
+            self.vanished += (rows.len() - current.len()) as u64;
             let Some(first) = current.first() else { continue };
             self.fire(info, (true, RowEvent::Delete), first, &mut Row::new()).await?;
             self.return_row(info, Some(first)).await?;

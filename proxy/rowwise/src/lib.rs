@@ -190,6 +190,8 @@ struct Run<'r, H> {
     deleting: Vec<(TableId, row::Row)>,
     /// How many rows IGNORE skipped because of a constraint.
     skipped: u64,
+    /// How many locked rows a referential action deleted before their turn.
+    vanished: u64,
 }
 
 impl<'r, H: Host> Run<'r, H> {
@@ -211,6 +213,7 @@ impl<'r, H: Host> Run<'r, H> {
             updating: Vec::new(),
             deleting: Vec::new(),
             skipped: 0,
+            vanished: 0,
         }
     }
 

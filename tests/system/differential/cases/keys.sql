@@ -380,3 +380,10 @@ SELECT id FROM kinet ORDER BY COALESCE(u, '00000000-0000-0000-0000-000000000001'
 DROP TABLE kinet;
 #! mariadb
 DROP TABLE kuid;
+
+-- The rows that a cascade deletes first do not count towards a LIMIT.
+CREATE TABLE limited_tree (id INT PRIMARY KEY, up INT, FOREIGN KEY (up) REFERENCES limited_tree (id) ON DELETE CASCADE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO limited_tree VALUES (1, NULL), (2, 1), (3, 2), (4, NULL), (5, 4), (6, NULL), (7, NULL);
+DELETE FROM limited_tree ORDER BY id LIMIT 3;
+SELECT * FROM limited_tree ORDER BY id;
+DROP TABLE limited_tree;
