@@ -35,6 +35,7 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
         "CREATE TABLE d.hot (id INT PRIMARY KEY, n INT) BROADCAST",
         "CREATE TABLE d.t (id INT PRIMARY KEY, f FLOAT) SINGLE ON s1",
         "CREATE TABLE d.keyless (n INT) SINGLE ON s1",
+        "CREATE PROCEDURE d.p() DO 1",
         "INSERT INTO d.hot VALUES (1, 0)",
         "INSERT INTO d.t VALUES (1, 1234567.5), (2, 0)",
     ];
@@ -62,6 +63,8 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
         "UPDATE d.t SET id = 3 WHERE id = 2",
         "INSERT INTO d.keyless VALUES (1)",
         "CREATE TRIGGER d.only BEFORE INSERT ON d.t FOR EACH ROW SET NEW.f = 0",
+        "ALTER DATABASE d COLLATE latin1_bin",
+        "ALTER PROCEDURE d.p READS SQL DATA",
     ];
     sql::run(&mut cluster.connect_shard("s1").await?, &damage).await?;
     let report = check(2).await?;
@@ -70,6 +73,8 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
         "id=2 is not on the primary",
         "id=3 is missing",
         "trigger only differs",
+        "the default collation differs",
+        "routine p differs",
         "keyless: the rows differ",
     ] {
         ensure!(report.contains(finding), "{report}");
