@@ -1,6 +1,6 @@
 //! Finds what a statement in the binlog changes. No I/O.
 
-use shardline_binlog::control::Query;
+use shardline_binlog::{control::Query, undo::definition::CLIENT_ONLY_TRIGGER_PREFIX};
 use shardline_replicate::logged::LoggedStatement;
 use shardline_syntax::ddl::{AlterSpec, AlterTable, DropKind, Name, Subject};
 
@@ -27,6 +27,13 @@ pub(crate) fn effect_on(query: &Query, database: &str, table: &str) -> Option<Ef
     }
     if let Subject::Database { dropped } = subject {
         return (dropped?.to_lowercase() == database).then_some(Effect::Definition);
+    }
+
+    // A trigger that a proxy has created skips moved rows, and a verification compares the triggers.
+    if matches!(subject, Subject::Objects { .. })
+        && String::from_utf8_lossy(&query.sql).contains(CLIENT_ONLY_TRIGGER_PREFIX)
+    {
+        return None;
     }
 
     let is_table = |name: &Name| {

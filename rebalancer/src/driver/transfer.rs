@@ -167,7 +167,10 @@ impl TransferRun {
     /// Waits before a retry, or fails the job if the error is permanent or persists.
     async fn retry_or_fail(&mut self, error: MoveError) -> Result<(), String> {
         self.errors += 1;
-        if !error.is_retryable() || self.errors > ERRORS_MAX {
+        // The step may have waited in vain for a former primary.
+        let has_failed_over =
+            !self.pairs.iter().all(|it| it.is_current(&self.driver.meta.catalog()));
+        if !(error.is_retryable() || has_failed_over) || self.errors > ERRORS_MAX {
             return Err(error.to_string());
         }
         tracing::warn!(transfer = %self.id, %error, "transfer step failed; retrying");

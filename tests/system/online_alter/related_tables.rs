@@ -76,7 +76,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_cutover_of_a_parent_does_not_stop_the_reshard_of_its_child() -> Result<()> {
+    async fn a_reshard_passes_a_new_trigger_and_the_cutover_of_its_parent() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let mut client = create(&cluster).await?;
         let reshard = start(&mut client, "ALTER TABLE c SINGLE ASYNC").await?;
@@ -84,10 +84,14 @@ mod slow {
         let alter = start(&mut client, "ALTER TABLE p MODIFY n BIGINT ASYNC").await?;
         reach(&mut client, &alter, "watching").await?;
 
-        sql::run(&mut client, &["DELETE FROM p WHERE id = 2"]).await?;
+        let trigger = "CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW SET NEW.n = NEW.n + 1";
+        let writes =
+            ["INSERT INTO c VALUES (4, 1, 0), (5, 1, 0), (6, 1, 0)", "DELETE FROM p WHERE id = 2"];
+        sql::run(&mut client, &[trigger]).await?;
+        sql::run(&mut client, &writes).await?;
         steer(&mut client, "rollback", &reshard).await?;
         reach(&mut client, &reshard, "rolled back").await?;
-        assert_eq!(sql::rows(&mut client, "SELECT id FROM c").await?, [["1"]]);
+        assert_eq!(sql::rows(&mut client, "SELECT COUNT(*), SUM(n) FROM c").await?, [["4", "3"]]);
         ends_with(&cluster, 0, &["rebalance", "finish", &alter, "--yes"]).await?;
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
     }

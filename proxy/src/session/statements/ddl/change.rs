@@ -78,7 +78,8 @@ impl Session {
             attempts += 1;
             if !matches!(&changed, Err(Failure::Sql(error)) if scratch_conflict::is_possible(error))
                 || attempts == scratch_conflict::ATTEMPTS_MAX
-                || !scratch_conflict::resolve(&mut self.exec).await?
+                || (!scratch_conflict::resolve(&mut self.exec).await?
+                    && attempts >= scratch_conflict::ATTEMPTS_MIN)
             {
                 return changed;
             }

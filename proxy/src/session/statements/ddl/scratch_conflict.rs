@@ -13,6 +13,8 @@ use std::time::Duration;
 /// A copy of this age is abandoned unless a statement is using it. A wrong guess only fails that DDL.
 const ABANDONED_S: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(250);
+/// The conflicting copy may be gone before it is looked for.
+pub(super) const ATTEMPTS_MIN: u32 = 4;
 /// Enough attempts for a copy to reach that age.
 pub(super) const ATTEMPTS_MAX: u32 = 60;
 
