@@ -45,6 +45,15 @@ async fn nobody_meets_the_tables_of_another_session() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn no_table_is_created_like_a_hidden_one() -> Result<()> {
+    let database = Database::create(&SETUP).await?;
+    let mut client = database.connect(0).await?;
+    sql::run(&mut client, &["CREATE TEMPORARY TABLE t (other INT)"]).await?;
+    assert_eq!(sql::error_of(&mut client, "CREATE TABLE u LIKE t").await?, 1235);
+    sql::run(&mut client, &["CREATE TEMPORARY TABLE u LIKE t", "SELECT other FROM u"]).await
+}
+
 /// DDL reads its table, which without autocommit begins a transaction on the pinned connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn temporary_tables_outlive_ddl_without_autocommit() -> Result<()> {

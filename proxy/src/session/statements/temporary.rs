@@ -159,6 +159,11 @@ impl Session {
             }
             DdlKind::TruncateTable { table } => vec![(table, table)],
             DdlKind::RenameTables { pairs } => pairs.iter().map(|(old, new)| (old, new)).collect(),
+            DdlKind::CreateTable { like: Some(like), .. } if self.exec.temporary.has(like) => {
+                let what =
+                    format!("cannot create a base table LIKE the temporary table '{}'", like.table);
+                return Err(SqlError::not_supported(what, "write out its definition").into());
+            }
             _ => return Ok(None),
         };
         let Some(home) = self.exec.temporary.home else { return Ok(None) };
