@@ -19,6 +19,7 @@ use crate::{
 };
 use shardline_base::unix_s;
 use shardline_model::{
+    details::Trigger,
     id::Epoch,
     import::{ImportRoute, Side},
 };
@@ -168,6 +169,7 @@ impl Link {
                     )
                 }));
             }
+            let recorded = recorded_triggers(tracker).await?;
             let triggers =
                 if is_cutover { Vec::new() } else { self.triggers_for_source(tracker).await? };
             self.catch_up(tracker).await?;
@@ -177,6 +179,7 @@ impl Link {
                 next_log: &mut next_log,
                 locks_out,
                 triggers: &triggers,
+                recorded: &recorded,
             };
             if self.finish_held(held, finish, &mut counters, tracker).await? {
                 tracker.job.switch.pause_ms = Some(held_at.elapsed().as_millis() as u64);
@@ -197,7 +200,7 @@ impl Link {
     async fn finish_held(
         &mut self,
         (route, since): (ImportRoute, Epoch),
-        Finish { primary, next_log, locks_out, triggers }: Finish<'_>,
+        Finish { primary, next_log, locks_out, triggers, recorded }: Finish<'_>,
         counters: &mut counters::Counters,
         tracker: &mut Tracker,
     ) -> Result<bool> {
@@ -207,6 +210,9 @@ impl Link {
                 return Ok(false);
             }
             self.follow(tracker, POLL_INTERVAL).await?;
+        }
+        if self.target.side == Side::Source && recorded_triggers(tracker).await? != recorded {
+            return Ok(false);
         }
         if locks_out {
             tracker.job.switch.made_read_only = true;
@@ -273,6 +279,17 @@ struct Finish<'f> {
     locks_out: bool,
     /// The triggers that the target gets.
     triggers: &'f [Object],
+    /// The [`recorded_triggers`] before those were read.
+    recorded: &'f [(String, Vec<Trigger>)],
+}
+
+/// Returns the catalog's triggers of each imported table that has any.
+async fn recorded_triggers(tracker: &Tracker) -> Result<Vec<(String, Vec<Trigger>)>> {
+    let catalog = tracker.importer.fresh_catalog().await?;
+    let tables =
+        catalog.tables().filter(|it| tracker.job.settings.databases.contains(&it.database));
+    let tables = tables.filter(|it| !it.triggers().is_empty());
+    Ok(tables.map(|it| (it.name.clone(), it.triggers().to_vec())).collect())
 }
 
 /// Refuses a switch that would lose something, unless the operator may and does accept that.

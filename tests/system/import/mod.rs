@@ -8,6 +8,7 @@ mod obstacles;
 mod pass_through;
 mod schema_changes;
 mod sources;
+mod switch_races;
 
 use anyhow::Result;
 use shardline_tests::{

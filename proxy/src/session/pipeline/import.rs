@@ -147,8 +147,15 @@ pub(super) fn enter(
     let is_lasting = match plan {
         Ok(AnnotatedPlan { plan: Plan::Session(statement), .. }) => {
             // The snapshots of a side that still follows would lack commits.
-            matches!(statement, SessionStatement::Begin { consistent_snapshot: true, .. })
-                && session.user != PEER_USER
+            let opens_snapshots =
+                matches!(statement, SessionStatement::Begin { consistent_snapshot: true, .. });
+            let changes_program = matches!(
+                statement,
+                SessionStatement::Routine(_)
+                    | SessionStatement::Trigger(_)
+                    | SessionStatement::Event
+            );
+            (opens_snapshots || changes_program) && session.user != PEER_USER
         }
         Ok(AnnotatedPlan { plan, .. }) => matches!(plan, Plan::Ddl(_)),
         Err(obstacle) => matches!(obstacle, PlanObstacle::Rewrite(..)),
