@@ -89,6 +89,17 @@ impl Shadow {
     }
 }
 
+impl SchemaChange {
+    /// Whether it must not run while the tables of `swap` are renamed. It may change one of them, or its
+    /// foreign key could end up referencing the table that is renamed away.
+    pub fn may_disturb(&self, swap: &SchemaChange) -> bool {
+        let is_word = |word: &[u8]| word.eq_ignore_ascii_case(b"REFERENCES");
+        self.id != swap.id
+            && (!self.tables.is_disjoint(&swap.tables)
+                || self.work.forward.windows("REFERENCES".len()).any(is_word))
+    }
+}
+
 impl Catalog {
     /// Returns the schema change that is copying a table, or holds it for a cutover.
     pub fn shadow_of(&self, table: TableId) -> Option<&Arc<SchemaChange>> {

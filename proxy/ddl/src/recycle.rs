@@ -108,6 +108,8 @@ pub fn keep_rows(
     wanted.swap = Some(Swap { forward, back });
     wanted.back = Some("DO 0".to_owned());
     wanted.tables.extend(catalog.children_of(table).iter().map(|(child, _)| child.id));
+    let children = catalog.children_of(table).into_iter().map(|(child, _)| child);
+    wanted.assumes_unchanged = children.chain([table]).cloned().collect();
     let entry = RecycledTable {
         id: 0,
         stored_as,

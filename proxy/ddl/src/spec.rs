@@ -50,6 +50,8 @@ pub struct SchemaChangeSpec {
     pub checks: Vec<RowCheck>,
     /// A table that was empty, and must still be so once the change has locked it.
     pub assumes_empty: Option<TableId>,
+    /// Tables of the catalog that it was prepared with, which must still be the same when it runs.
+    pub assumes_unchanged: Vec<std::sync::Arc<Table>>,
     /// A statement without effect, which waits for the transactions that use a changed function.
     pub drain: Option<String>,
     /// Steps that run instead of `forward` and `back`.
@@ -177,6 +179,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         user_variables: Vec::new(),
         checks: Vec::new(),
         assumes_empty: None,
+        assumes_unchanged: Vec::new(),
         drain: None,
         swap: None,
         shadow: None,

@@ -2,6 +2,7 @@
 //! any shard is modified, is driven by one proxy, and is taken over by another if that proxy fails.
 //! Sessions submit changes and wait for them. Modules are listed in reading order.
 
+mod rivals;
 mod settings;
 pub(crate) mod unlogged_settings;
 
@@ -66,6 +67,8 @@ pub(crate) struct SchemaChangeHandle {
 pub(crate) struct Preconditions {
     /// A table that must be empty.
     pub(crate) assumes_empty: Option<TableId>,
+    /// The tables whose foreign keys and triggers its steps repeat.
+    pub(crate) assumes_unchanged: Vec<Arc<shardline_model::catalog::Table>>,
     /// A statement that must get its metadata lock on every shard.
     pub(crate) drain: Option<String>,
 }

@@ -8,6 +8,7 @@ mod slow {
     use anyhow::Result;
     use mysql_async::Conn;
     use shardline_tests::{UpCluster, sql};
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     async fn create(cluster: &UpCluster) -> Result<Conn> {
         let mut client = cluster.connect().await?;
@@ -94,5 +95,61 @@ mod slow {
         assert_eq!(sql::rows(&mut client, "SELECT COUNT(*), SUM(n) FROM c").await?, [["4", "3"]]);
         ends_with(&cluster, 0, &["rebalance", "finish", &alter, "--yes"]).await?;
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_child_is_not_renamed_during_the_cutover_of_its_parent() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut other) = (create(&cluster).await?, cluster.connect().await?);
+        let is_over = AtomicBool::new(false);
+        let alter = async {
+            for kind in ["BIGINT", "INT"].repeat(15) {
+                let job =
+                    start(&mut client, &format!("ALTER TABLE p MODIFY n {kind} ASYNC")).await?;
+                reach(&mut client, &job, "watching").await?;
+                steer(&mut client, "finish", &job).await?;
+                reach(&mut client, &job, "finished").await?;
+            }
+            is_over.store(true, Ordering::Relaxed);
+            anyhow::Ok(())
+        };
+        let rename = async {
+            for turn in (0..100_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                let begun = std::time::Instant::now();
+                sql::run(&mut other, &["RENAME TABLE d.c TO d.e", "RENAME TABLE d.e TO d.c"])
+                    .await?;
+                // A cutover needs a pause, whose length varies so that the two meet at any step.
+                tokio::time::sleep(begun.elapsed() * (turn % 8)).await;
+            }
+            anyhow::Ok(())
+        };
+        tokio::try_join!(alter, rename)?;
+
+        sql::run(&mut client, &["DELETE FROM p WHERE id = 2"]).await?;
+        assert_eq!(sql::rows(&mut client, "SELECT id FROM c").await?, [["1"]]);
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_truncate_follows_a_concurrent_rename_of_the_parent() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut other) = (create(&cluster).await?, cluster.connect().await?);
+        for (turn, (old, new)) in (0..20).zip([("p", "q"), ("q", "p")].into_iter().cycle()) {
+            let rename = async {
+                tokio::time::sleep(std::time::Duration::from_millis(turn * 3)).await;
+                sql::run(&mut other, &[format!("RENAME TABLE d.{old} TO d.{new}")]).await
+            };
+            tokio::try_join!(sql::run(&mut client, &["TRUNCATE c"]), rename)?;
+
+            sql::run(&mut client, &["INSERT INTO c VALUES (1, 1, 0), (2, 2, 0), (3, 2, 0)"])
+                .await?;
+            for shard in ["s1", "s2"] {
+                let shown =
+                    sql::rows(&mut cluster.connect_shard(shard).await?, "SHOW CREATE TABLE d.c")
+                        .await?;
+                anyhow::ensure!(shown[0][1].contains(&format!("REFERENCES `{new}`")), "{shown:?}");
+            }
+        }
+        Ok(())
     }
 }

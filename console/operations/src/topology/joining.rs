@@ -342,8 +342,6 @@ pub(super) fn address(text: &str) -> Result<ServerAddress, OperationError> {
 }
 
 fn copy_failed(error: MoveError) -> OperationError {
-    OperationError::failed("copy", shardline_base::chain(&error)).hint(
-        "fix the error and retry; the copy resumes where it stopped. To start over after a schema \
-         change, run `shardline shard remove` first",
-    )
+    OperationError::failed("copy", shardline_base::chain(&error))
+        .hint("fix the error, then run the command again")
 }

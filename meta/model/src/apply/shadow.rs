@@ -62,14 +62,8 @@ impl Catalog {
         if self.barrier.is_some() {
             return Err(ChangeError::BarrierMoved { now: self.barrier });
         }
-        // Its foreign key could end up referencing the table that is renamed away.
-        let may_reference = |one: &&Arc<SchemaChange>| {
-            let is_word = |word: &[u8]| word.eq_ignore_ascii_case(b"REFERENCES");
-            one.id != found.id
-                && one.stage.is_running()
-                && (!one.tables.is_disjoint(&found.tables)
-                    || one.work.forward.windows("REFERENCES".len()).any(is_word))
-        };
+        let may_reference =
+            |one: &&Arc<SchemaChange>| one.stage.is_running() && one.may_disturb(found);
         match self.schema_changes.values().find(may_reference) {
             Some(one) => Err(ChangeError::SchemaChanges { job: one.job }),
             None => Ok(()),

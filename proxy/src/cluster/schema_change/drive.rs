@@ -125,7 +125,12 @@ impl SchemaChangeDriver {
                 SchemaStage::Locking => self.set(&change, SchemaStage::Waiting).await,
                 // The rebalancer drives a change with a shadow table.
                 SchemaStage::Draining(_) | SchemaStage::Swapping(..) => DriverAction::Over,
-                SchemaStage::Running { before, back } => self.shards(&change, before, *back).await,
+                SchemaStage::Running { before, back } => {
+                    match self.yield_to_rivals(&change).await {
+                        Some(next) => next,
+                        None => self.shards(&change, before, *back).await,
+                    }
+                }
             };
             match next {
                 DriverAction::Look => {}

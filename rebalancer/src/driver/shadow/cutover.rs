@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use shardline_model::{
     catalog::Catalog,
     change::Change,
+    id::TableId,
     moves::{MoveState, hold_max},
     schema::{SchemaChange, SchemaStage},
     sql::quote_qualified,
@@ -32,6 +33,8 @@ const BLOCKED_MAX: Duration = Duration::from_millis(60);
 /// The first delay after an aborted attempt. It doubles up to 32 times as much.
 const BACK_OFF: Duration = Duration::from_millis(250);
 
+const CHANGING: &str = "a foreign key or trigger is changing";
+
 /// Why an attempt did not reach the renames.
 enum Abort {
     Later(&'static str),
@@ -52,15 +55,16 @@ impl ShadowRun {
         direction: Direction,
     ) -> Result<(), ShardError> {
         let catalog = Catalog::clone(&self.driver.meta.catalog());
-        let changes = match direction {
-            Direction::Forward => &one.work.changes,
-            Direction::Reverse => &self.job.shadow.reverse_changes,
-        };
-        let attachments = self.links[0].attachments(&catalog, direction, changes).await;
-        let attachments = Arc::new(attachments.map_err(|error| (0, error))?);
-        all(join_all(self.links.iter_mut().map(|it| it.check_definitions(&catalog, direction)))
-            .await)?;
-        self.compare_triggers().await?;
+        let table = catalog.table_by_id(self.job.table.id).unwrap_or(&self.job.table);
+        let swap = SchemaChange { tables: catalog.tables_of_swap(table), ..one.clone() };
+        let read = self.read_attachments(one, &catalog, direction).await;
+        // What was read, or has failed, may be a half-applied change.
+        if !keeps_attachments(&catalog, &self.driver.meta.catalog(), &swap) {
+            self.not_before = Instant::now() + BACK_OFF;
+            self.last_error = Some(format!("cutover postponed: {CHANGING}"));
+            return Ok(());
+        }
+        let attachments = Arc::new(read?);
         all(join_all(self.links.iter_mut().map(|link| link.advance())).await)?;
         let begun = Instant::now();
         let prepared = self.prepare_swap(one, (&catalog, &attachments), direction).await;
@@ -86,6 +90,25 @@ impl ShadowRun {
             Ok(()) => {}
         }
         Ok(())
+    }
+
+    /// Reads what the cutover carries over. Fails if it would lose or break a part of the definition.
+    async fn read_attachments(
+        &mut self,
+        one: &SchemaChange,
+        catalog: &Catalog,
+        direction: Direction,
+    ) -> Result<Attachments, ShardError> {
+        let changes = match direction {
+            Direction::Forward => &one.work.changes,
+            Direction::Reverse => &self.job.shadow.reverse_changes,
+        };
+        let attachments = self.links[0].attachments(catalog, direction, changes).await;
+        let attachments = attachments.map_err(|error| (0, error))?;
+        all(join_all(self.links.iter_mut().map(|it| it.check_definitions(catalog, direction)))
+            .await)?;
+        self.compare_triggers().await?;
+        Ok(attachments)
     }
 
     /// Fails if a shard has a trigger that the first one lacks, since the cutover gives all shards the
@@ -154,8 +177,8 @@ impl ShadowRun {
         crate::shadow::exchange_dropped_values(&mut self.links).await?;
         point("shadow.drained").await.map_err(|error| (0, error))?;
         loop {
-            if !has_same_attachments(before, &self.driver.meta.catalog(), &one) {
-                return Err(Abort::Later("a foreign key or trigger has just changed"));
+            if !keeps_attachments(before, &self.driver.meta.catalog(), &one) {
+                return Err(Abort::Later(CHANGING));
             }
             if self
                 .set_stage(&one, SchemaStage::Swapping(Requires, attachments.clone(), false))
@@ -263,11 +286,20 @@ impl ShadowRun {
     }
 }
 
-/// Whether the held tables had the same foreign keys and triggers in the earlier catalog.
-fn has_same_attachments(before: &Catalog, now: &Catalog, one: &SchemaChange) -> bool {
-    let table = one.work.shadow.as_ref().and_then(|shadow| now.table_by_id(shadow.table));
-    let held = |catalog: &Catalog| -> Vec<_> {
-        catalog.tables().filter(|it| one.tables.contains(&it.id)).cloned().collect()
+/// Whether the tables of a swap have not changed since the earlier catalog, not even back and forth, and
+/// no other schema change is about to change them.
+fn keeps_attachments(before: &Catalog, now: &Catalog, swap: &SchemaChange) -> bool {
+    let table = swap.work.shadow.as_ref().and_then(|shadow| now.table_by_id(shadow.table));
+    let is_unchanged = |id: &TableId| {
+        before
+            .table_by_id(*id)
+            .zip(now.table_by_id(*id))
+            .is_some_and(|(old, new)| Arc::ptr_eq(old, new))
     };
-    table.is_some_and(|table| now.tables_of_swap(table) == one.tables) && held(before) == held(now)
+    let is_rival = |other: &Arc<SchemaChange>| {
+        (other.work.shadow.is_none() || other.stage.is_running()) && other.may_disturb(swap)
+    };
+    table.is_some_and(|table| now.tables_of_swap(table) == swap.tables)
+        && swap.tables.iter().all(is_unchanged)
+        && !before.schema_changes.values().chain(now.schema_changes.values()).any(is_rival)
 }

@@ -4,6 +4,7 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{DriverAction, SchemaChangeDriver};
+use crate::cluster::schema_change::rivals;
 use crate::{
     cluster::schema_change::{
         in_doubt, log, row_probe, shard_add,
@@ -36,7 +37,9 @@ impl SchemaChangeDriver {
             return DriverAction::Pause;
         }
         self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
-        if self.shared.meta.catalog().barrier.is_some() {
+        if self.shared.meta.catalog().barrier.is_some()
+            || rivals::must_wait(&self.shared.meta.catalog(), change)
+        {
             self.at_rest = None;
             return DriverAction::Pause;
         }
@@ -66,6 +69,24 @@ impl SchemaChangeDriver {
             return DriverAction::Pause;
         }
         DriverAction::Look
+    }
+
+    /// Returns what a running change does instead of its first statement, if a related table is changing or
+    /// has changed.
+    pub(super) async fn yield_to_rivals(&mut self, change: &SchemaChange) -> Option<DriverAction> {
+        if self.has_attempted {
+            return None;
+        }
+        let catalog = Catalog::clone(&self.shared.meta.catalog());
+        let assumed = &self.preconditions.assumes_unchanged;
+        let must_wait = rivals::must_wait(&catalog, change);
+        if !assumed.is_empty() && (must_wait || rivals::has_changed(&catalog, assumed)) {
+            self.error = Some(SqlError::table_definition_changed());
+            let next = self.end(change, SchemaEnd::Undone).await;
+            self.error.take_if(|_| !matches!(next, DriverAction::Over));
+            return Some(next);
+        }
+        must_wait.then_some(DriverAction::Pause)
     }
 
     fn holds_statements(&self, change: &SchemaChange) -> bool {

@@ -439,7 +439,12 @@ pub(super) async fn apply_prerequisite(
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
     let (objects, assumes_empty) = (wanted.objects.clone(), wanted.assumes_empty);
-    let preconditions = schema_change::Preconditions { assumes_empty, drain: wanted.drain.clone() };
+    let may_be_outdated = !wanted.assumes_unchanged.is_empty();
+    let preconditions = schema_change::Preconditions {
+        assumes_empty,
+        assumes_unchanged: wanted.assumes_unchanged.clone(),
+        drain: wanted.drain.clone(),
+    };
     let new = wanted.asked_by(me, of_state(&exec.state), &exec.catalog());
     let wish = new.work.shadow.as_ref().map(|shadow| shadow.wish);
     let proposing = exec.shared.schema_changes.proposing();
@@ -491,6 +496,13 @@ pub(super) async fn apply_prerequisite(
         Err(error)
             if assumes_empty.is_some()
                 && error.number == schema_change::row_probe::NO_LONGER_EMPTY =>
+        {
+            return Ok(false);
+        }
+        Err(error)
+            if may_be_outdated
+                && error.number == SqlError::table_definition_changed().number
+                && Instant::now() < deadline =>
         {
             return Ok(false);
         }
