@@ -98,7 +98,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_child_is_not_renamed_during_the_cutover_of_its_parent() -> Result<()> {
+    async fn a_child_is_not_changed_during_the_cutover_of_its_parent() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let (mut client, mut other) = (create(&cluster).await?, cluster.connect().await?);
         let is_over = AtomicBool::new(false);
@@ -116,8 +116,13 @@ mod slow {
         let rename = async {
             for turn in (0..100_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
                 let begun = std::time::Instant::now();
-                sql::run(&mut other, &["RENAME TABLE d.c TO d.e", "RENAME TABLE d.e TO d.c"])
-                    .await?;
+                let changes = [
+                    "RENAME TABLE d.c TO d.e",
+                    "ALTER TABLE d.e DROP FOREIGN KEY f",
+                    "RENAME TABLE d.e TO d.c",
+                    "ALTER TABLE d.c ADD CONSTRAINT f FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE",
+                ];
+                sql::run(&mut other, &changes).await?;
                 // A cutover needs a pause, whose length varies so that the two meet at any step.
                 tokio::time::sleep(begun.elapsed() * (turn % 8)).await;
             }

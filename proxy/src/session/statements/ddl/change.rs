@@ -95,7 +95,20 @@ impl Session {
         loop {
             let catalog = self.exec.catalog();
             check_not_moving(&catalog, &ddl.kind)?;
-            let wanted = match prepare::prepared(self, &catalog, ddl).await? {
+            let prepared = prepare::prepared(self, &catalog, ddl).await;
+            let is_answered = matches!(prepared, Ok(PreparedDdl::Answered));
+            if !is_answered && has_met_cutover(&catalog, &self.exec.catalog()) {
+                drop(catalog);
+                if Instant::now() >= deadline
+                    || !job_wait::wait_behind(&mut self.exec, deadline, cutover).await?
+                {
+                    return Err(
+                        SqlError::blocked_by("another schema change (see SHOW JOBS)").into()
+                    );
+                }
+                continue;
+            }
+            let wanted = match prepared? {
                 PreparedDdl::Change(mut wanted) => {
                     if wanted.back.is_some() && wanted.shadow.is_none() {
                         for (table, index) in *backfills {
@@ -407,6 +420,18 @@ impl Session {
         self.exec.registration.kill.rearm();
         Ok(())
     }
+}
+
+/// Whether an online ALTER may have renamed tables between two catalogs. The servers then lack some foreign
+/// keys and triggers, so a dry run means nothing. Every proxy sees the hold before that begins.
+fn has_met_cutover(before: &Catalog, now: &Catalog) -> bool {
+    before.rebuilt != now.rebuilt || cutover(before).or(cutover(now)).is_some()
+}
+
+/// Returns the job of an online ALTER that holds its tables.
+fn cutover(catalog: &Catalog) -> Option<JobId> {
+    let mut changes = catalog.schema_changes.values();
+    changes.find(|it| it.work.shadow.is_some() && it.holds()).map(|it| it.job)
 }
 
 /// Returns the deadline for waiting behind other schema changes.
