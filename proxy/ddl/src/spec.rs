@@ -50,7 +50,7 @@ pub struct SchemaChangeSpec {
     pub checks: Vec<RowCheck>,
     /// A table that was empty, and must still be so once the change has locked it.
     pub assumes_empty: Option<TableId>,
-    /// Tables of the catalog that it was prepared with, which must still be the same when it runs.
+    /// A table's children and then the table, as it was prepared with them. They must be the same when it runs.
     pub assumes_unchanged: Vec<std::sync::Arc<Table>>,
     /// A statement without effect, which waits for the transactions that use a changed function.
     pub drain: Option<String>,

@@ -157,4 +157,30 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_child_keeps_its_key_through_a_concurrent_truncate_of_the_parent() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut other) = (create(&cluster).await?, cluster.connect().await?);
+        sql::run(&mut client, &["SET foreign_key_checks = 0"]).await?;
+        let keys = "SELECT DISTINCT constraint_schema, unique_constraint_schema, referenced_table_name \
+                    FROM information_schema.referential_constraints";
+        for turn in 0..30 {
+            let child =
+                format!("CREATE TABLE d.c{turn} (id INT, FOREIGN KEY (id) REFERENCES p (id))");
+            let change = async {
+                tokio::time::sleep(std::time::Duration::from_millis(turn * 4)).await;
+                sql::run(&mut other, &[if turn % 2 == 0 { &child } else { "TRUNCATE d.c" }]).await
+            };
+            tokio::try_join!(sql::run(&mut client, &["TRUNCATE p"]), change)?;
+
+            assert_eq!(
+                sql::rows(&mut cluster.connect_shard("s1").await?, keys).await?,
+                [["d", "d", "p"]]
+            );
+            let refill = ["INSERT INTO p (id) VALUES (1)", "REPLACE INTO c VALUES (1, 1, 0)"];
+            sql::run(&mut client, &refill).await?;
+        }
+        Ok(())
+    }
 }

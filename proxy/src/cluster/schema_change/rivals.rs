@@ -37,7 +37,10 @@ fn disturbs(catalog: &Catalog, change: &SchemaChange, recycling: &SchemaChange) 
         || parents.any(|it| change.tables.contains(&it.id))
 }
 
-/// Whether one of these tables has been changed since it was taken from an earlier catalog.
+/// Whether a table or its children, all taken from an earlier catalog, have changed, or it has a new child.
+/// The table is the last of `tables`.
 pub(super) fn has_changed(catalog: &Catalog, tables: &[Arc<Table>]) -> bool {
+    let children = tables.last().map(|it| catalog.children_of(it)).unwrap_or_default();
     tables.iter().any(|old| catalog.table_by_id(old.id).is_none_or(|new| !Arc::ptr_eq(old, new)))
+        || children.iter().any(|(child, _)| tables.iter().all(|it| it.id != child.id))
 }

@@ -4,10 +4,9 @@
 //! transaction is using the tables and new statements are held, so the locks can be released.
 
 use super::{DriverAction, SchemaChangeDriver};
-use crate::cluster::schema_change::rivals;
 use crate::{
     cluster::schema_change::{
-        in_doubt, log, row_probe, shard_add,
+        in_doubt, log, rivals, row_probe, shard_add,
         shards::{self, Locks},
     },
     error::{SqlError, number},

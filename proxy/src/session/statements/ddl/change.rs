@@ -4,7 +4,7 @@
 use super::{
     check_not_moving, job_wait,
     prepare::{self, PreparedDdl},
-    recycle, reshard, reshard_keys, scratch_conflict, trial, unsharded,
+    recycle, reshard, reshard_keys, scratch_conflict, swap_wait, trial, unsharded,
 };
 use crate::{
     cluster::{
@@ -97,15 +97,9 @@ impl Session {
             check_not_moving(&catalog, &ddl.kind)?;
             let prepared = prepare::prepared(self, &catalog, ddl).await;
             let is_answered = matches!(prepared, Ok(PreparedDdl::Answered));
-            if !is_answered && has_met_cutover(&catalog, &self.exec.catalog()) {
+            if !is_answered && swap_wait::has_met_swap(&catalog, &self.exec.catalog()) {
                 drop(catalog);
-                if Instant::now() >= deadline
-                    || !job_wait::wait_behind(&mut self.exec, deadline, cutover).await?
-                {
-                    return Err(
-                        SqlError::blocked_by("another schema change (see SHOW JOBS)").into()
-                    );
-                }
+                swap_wait::wait(&mut self.exec, deadline).await?;
                 continue;
             }
             let wanted = match prepared? {
@@ -381,8 +375,15 @@ impl Session {
                 logged: logged::of_table(table, &sql),
                 ..prepare::of_table(table, Some(found), sql.as_bytes())
             };
-            recycle::keep_rows(&mut self.exec, (&catalog, &dropped), &mut wanted).await?;
+            let prepared =
+                recycle::keep_rows(&mut self.exec, (&catalog, &dropped), &mut wanted).await;
+            let is_outdated = swap_wait::has_met_swap(&catalog, &self.exec.catalog());
             drop(catalog);
+            if is_outdated {
+                swap_wait::wait(&mut self.exec, deadline).await?;
+                continue;
+            }
+            prepared?;
             if apply(&mut self.exec, wanted, deadline).await? {
                 self.forget_sequences();
                 for index in &indexes {
@@ -420,18 +421,6 @@ impl Session {
         self.exec.registration.kill.rearm();
         Ok(())
     }
-}
-
-/// Whether an online ALTER may have renamed tables between two catalogs. The servers then lack some foreign
-/// keys and triggers, so a dry run means nothing. Every proxy sees the hold before that begins.
-fn has_met_cutover(before: &Catalog, now: &Catalog) -> bool {
-    before.rebuilt != now.rebuilt || cutover(before).or(cutover(now)).is_some()
-}
-
-/// Returns the job of an online ALTER that holds its tables.
-fn cutover(catalog: &Catalog) -> Option<JobId> {
-    let mut changes = catalog.schema_changes.values();
-    changes.find(|it| it.work.shadow.is_some() && it.holds()).map(|it| it.job)
 }
 
 /// Returns the deadline for waiting behind other schema changes.
