@@ -1,5 +1,5 @@
 //! What proxies must know about an import: which side serves its databases, and how to reach the
-//! source. The import's progress is in other records, which no proxy reads.
+//! source.
 
 use crate::{
     account::AccountName,
@@ -13,6 +13,8 @@ use std::ops::Range;
 
 /// The kind of the records that hold an [`ImportRoute`], named by its id.
 pub const ROUTES: &str = "import-route";
+/// The kind of the records that hold the progress of imports, named by their ids.
+pub const JOBS: &str = "import";
 /// The kind of the records that list the accounts which follow a source.
 pub const ACCOUNTS: &str = "import-accounts";
 /// The user name that means the same administrator on a source and in the cluster, whatever its host.
@@ -145,6 +147,14 @@ impl Catalog {
         let substitute = Some(substitute_key(route.id, definer));
         let own = (definer.user != ADMINISTRATOR).then(|| definer.key());
         substitute.filter(|key| self.users.contains_key(key)).or(own)
+    }
+
+    /// Whether an unfinished import has disabled events, which it will enable on the side that then serves.
+    pub fn has_paused_events(&self, id: u32) -> bool {
+        let record = self.records.get(JOBS).and_then(|all| all.get(&id.to_string()));
+        let job = record.and_then(|it| serde_json::from_str::<serde_json::Value>(&it.text).ok());
+        job.is_some_and(|it| it.pointer("/switch/paused_events/0").is_some())
+            && self.import_route(id).is_some()
     }
 
     /// Returns the route of one import, with its record's version.

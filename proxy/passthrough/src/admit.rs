@@ -20,6 +20,8 @@ use shardline_router::{
 pub enum Denial {
     /// It must wait until this version of an import's route is replaced.
     Held(u32, Epoch),
+    /// It changes an event, and must wait until this import has enabled the events again.
+    EventsPaused(u32),
     /// It is refused.
     Refused(SqlError),
 }
@@ -167,6 +169,11 @@ impl Imports {
         };
         let route = &import.route;
         import.check_hold(request.began)?;
+        if matches!(plan, Plan::Session(SessionStatement::Event))
+            && input.catalog.has_paused_events(route.id)
+        {
+            return Err(Denial::EventsPaused(route.id));
+        }
         match (route.serving, route.passes_through, kind) {
             (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
             // The source would list all that the import's account sees.

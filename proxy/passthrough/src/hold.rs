@@ -16,6 +16,9 @@ const RELEASE_AFTER: Duration = Duration::from_secs(2);
 /// How long it waits in all, which matters only while the metadata service is unavailable.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
+/// How long a change of an event waits; longer than a switch is tried.
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(180);
+
 /// The epochs since which imports hold statements.
 pub fn held_since(catalog: &Catalog) -> impl Iterator<Item = Epoch> {
     catalog.import_routes().filter(|(route, _)| route.is_held).map(|(_, since)| since)
@@ -53,4 +56,19 @@ pub async fn wait(meta: &MetaClient, id: u32, since: Epoch) -> Result<(), SqlErr
         // A timeout only means that the catalog is checked again.
         let _ = tokio::time::timeout(RELEASE_AFTER / 20, epochs.changed()).await;
     }
+}
+
+/// Waits until an import has no paused events. The caller must hold no catalog.
+///
+/// # Errors
+/// The import cannot enable them, for example because the server is down.
+pub async fn wait_for_events(meta: &MetaClient, id: u32) -> Result<(), SqlError> {
+    let (mut epochs, began) = (meta.subscribe(), Instant::now());
+    while meta.catalog().has_paused_events(id) {
+        if began.elapsed() >= EVENT_WAIT_MAX {
+            return Err(SqlError::blocked_by(&format!("the cutover or rollback of import {id}")));
+        }
+        let _ = tokio::time::timeout(RELEASE_AFTER / 20, epochs.changed()).await;
+    }
+    Ok(())
 }

@@ -13,7 +13,7 @@ use shardline_model::{
 use std::{collections::BTreeSet, fmt};
 
 /// The kind of the records that hold a [`Job`], named by its id.
-pub const JOBS: &str = "import";
+pub const JOBS: &str = shardline_model::import::JOBS;
 /// The kind of the records that hold a [`Control`], named by the job's id.
 pub const CONTROLS: &str = "import-control";
 /// Maximum number of notes, of objects that are left out, and of differing rows that a job lists.
@@ -235,7 +235,8 @@ pub struct Verification {
 pub struct SwitchState {
     /// Where the new target starts to follow if the route has switched: a `server_id` and a position.
     pub next: Option<(u64, Position)>,
-    /// The events that are disabled, and belong enabled on the serving side.
+    /// The events that are disabled, and belong enabled on the serving side. While there are any,
+    /// proxies hold the statements that change events.
     pub paused_events: Vec<Name>,
     /// The `DEFINER` clauses of the source's triggers and events.
     pub definers: Vec<(Name, String)>,

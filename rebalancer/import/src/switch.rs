@@ -149,13 +149,13 @@ impl Link {
         } else if !force {
             self.refuse_starting_events(&tracker.job.settings.databases).await?;
         }
-        let next_event = self.pause_events(&mut primary, force, tracker).await?;
-        let deadline = Instant::now() + SWITCH_MAX;
-        let deadline = next_event.map_or(deadline, |it| it.min(deadline));
+        let mut next_event = self.pause_events(&mut primary, force, tracker).await?;
+        let end = Instant::now() + SWITCH_MAX;
         let mut next_log = self.sides.log(self.target.side).await?;
         let mut counters = counters::Counters::default();
         counters.carry(&mut self, None, tracker).await?;
         loop {
+            let deadline = next_event.map_or(end, |it| it.min(end));
             if !self.close_in(tracker, LAG_MAX, deadline).await? {
                 return Err(ImportError::Blocked(if next_event == Some(deadline) {
                     "the transactions did not end before the next event was due; check SHOW \
@@ -168,6 +168,12 @@ impl Link {
                         SWITCH_MAX.as_secs()
                     )
                 }));
+            }
+            // A later change of an event reaches the binlog, and fails the attempt.
+            if events::has_unpaused(&mut primary, &tracker.job.settings.databases).await? {
+                let due = self.pause_events(&mut primary, force, tracker).await?;
+                next_event = next_event.into_iter().chain(due).min();
+                continue;
             }
             let recorded = recorded_triggers(tracker).await?;
             let triggers =

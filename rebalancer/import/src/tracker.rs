@@ -63,6 +63,11 @@ impl Tracker {
         Ok(())
     }
 
+    /// The epoch of the last save.
+    pub(crate) fn saved_at(&self) -> Epoch {
+        self.saved.1
+    }
+
     pub(crate) async fn save_if_due(&mut self) -> Result<()> {
         match self.saved.2.elapsed() >= SAVE_INTERVAL {
             true => self.save().await,

@@ -1,4 +1,4 @@
-//! Stored programs are created while an import switches sides.
+//! Stored programs are changed while an import switches sides.
 
 mod slow {
     use crate::import::cluster;
@@ -41,6 +41,51 @@ mod slow {
                          + (SELECT COUNT(*) FROM information_schema.routines WHERE routine_schema = 'shop')";
             let found = sql::value(&mut source.server.connect().await?, count).await?;
             assert_eq!(found, (2 * created).to_string());
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_switch_keeps_the_status_of_concurrently_changed_events() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source.run(&["SET GLOBAL event_scheduler = ON", "CREATE DATABASE shop"]).await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let (mut client, mut enabled) = (cluster.connect().await?, Vec::new());
+        let list =
+            "SELECT event_name FROM information_schema.events WHERE status = 'ENABLED' ORDER BY 1";
+        let commands = ["cutover 1 --yes --old-server unchanged", "rollback 1 --yes"].repeat(2);
+        for (round, command) in commands.into_iter().enumerate() {
+            let is_over = AtomicBool::new(false);
+            let switch = async {
+                import.ends_with(0, command).await?;
+                is_over.store(true, Ordering::Relaxed);
+                anyhow::Ok(())
+            };
+            let change = async {
+                for turn in (10..30).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    let name = format!("e{round}{turn}");
+                    let mut changes = vec![format!(
+                        "CREATE EVENT shop.{name} ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY DO DO 1"
+                    )];
+                    if let Some(last) = enabled.pop() {
+                        changes.push(match turn % 2 {
+                            0 => format!("ALTER EVENT shop.{last} DISABLE"),
+                            _ => format!("ALTER EVENT shop.{last} RENAME TO shop.{last}r"),
+                        });
+                        enabled.extend((turn % 2 == 1).then(|| format!("{last}r")));
+                    }
+                    sql::run(&mut client, &changes).await?;
+                    enabled.push(name);
+                    tokio::time::sleep(std::time::Duration::from_millis(60)).await;
+                }
+                anyhow::Ok(())
+            };
+            tokio::try_join!(switch, change)?;
+
+            let mut sides = [cluster.connect().await?, source.server.connect().await?];
+            sides.rotate_left(round % 2);
+            assert_eq!(sql::rows(&mut sides[0], list).await?.concat(), enabled, "{command}");
+            assert!(sql::rows(&mut sides[1], list).await?.is_empty(), "{command}");
         }
         Ok(())
     }

@@ -50,6 +50,7 @@ fn began(session: &Session) -> Option<Epoch> {
 fn obstacle(denial: Denial) -> PlanObstacle {
     match denial {
         Denial::Held(id, since) => PlanObstacle::Switching(id, since),
+        Denial::EventsPaused(id) => PlanObstacle::EventsPaused(id),
         Denial::Refused(error) => PlanObstacle::Refused(error),
     }
 }
@@ -110,7 +111,11 @@ pub(super) fn admit(
     let route = with_facts(session, |session| {
         imports.admit(Request { template, input, session, began, is_super, sees_all_of }, plan)
     });
-    let route = route.map_err(obstacle)?;
+    let route = match route {
+        // The import itself disables and enables them.
+        Err(Denial::EventsPaused(_)) if session.user == PEER_USER => None,
+        route => route.map_err(obstacle)?,
+    };
     if let Some(route) = route.filter(|_| template.accesses_rows()) {
         sample(session, route, template, input);
     }
@@ -230,4 +235,16 @@ pub(super) async fn wait(session: &mut Session, id: u32, since: Epoch) -> Result
     session.exec.registration.set_state("");
     shared.metrics.held(began.elapsed());
     Ok(waited?.and_then(|()| shared.check_lease(Instant::now()))?)
+}
+
+/// Waits until an import has enabled its events again. The caller must hold no catalog snapshot.
+pub(super) async fn wait_for_events(session: &mut Session, id: u32) -> Result<(), Failure> {
+    // The statement would commit anyway, and the switch waits for open transactions.
+    session.exec.commit_implicitly().await?;
+    session.sync_entered_shards();
+    let meta = session.exec.shared.meta.clone();
+    session.exec.registration.set_state(WAITING_FOR_CUTOVER);
+    let waited = session.exec.await_interruptibly(hold::wait_for_events(&meta, id)).await;
+    session.exec.registration.set_state("");
+    Ok(waited??)
 }

@@ -61,7 +61,8 @@ impl PlanObstacle {
             PlanObstacle::NeedsIds { .. }
             | PlanObstacle::Held(_)
             | PlanObstacle::Locked(_)
-            | PlanObstacle::Switching(..) => true,
+            | PlanObstacle::Switching(..)
+            | PlanObstacle::EventsPaused(_) => true,
         }
     }
 }
@@ -80,6 +81,8 @@ pub(crate) enum PlanObstacle {
     Locked(SmallVec<[ObservedLock; 1]>),
     /// This import switches sides, under this version of its route.
     Switching(u32, Epoch),
+    /// This import has disabled events for its switch, and the statement changes one.
+    EventsPaused(u32),
     /// The statement would miss rows that moved to a shard after the transaction's snapshot.
     SnapshotTooOld,
 }

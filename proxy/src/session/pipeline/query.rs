@@ -192,7 +192,8 @@ impl Session {
                 PlanObstacle::NeedsIds { .. }
                 | PlanObstacle::Held(_)
                 | PlanObstacle::Locked(_)
-                | PlanObstacle::Switching(..),
+                | PlanObstacle::Switching(..)
+                | PlanObstacle::EventsPaused(_),
             ) => {
                 let text = "the statement requested AUTO_INCREMENT values twice";
                 return Err(SqlError::internal(text).into());
@@ -279,6 +280,11 @@ impl Session {
                     let phase = self.exec.observed.enter(Phase::Locks);
                     Box::pin(import::wait(self, id, since)).await?;
                     self.exec.observed.enter(phase);
+                    planned = self.planned(statement, None);
+                }
+                Err(PlanObstacle::EventsPaused(id)) => {
+                    drop(catalog);
+                    Box::pin(import::wait_for_events(self, id)).await?;
                     planned = self.planned(statement, None);
                 }
                 plan => {

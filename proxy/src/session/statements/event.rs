@@ -36,9 +36,12 @@ pub(super) async fn run(
         Ok::<_, Failure>(())
     };
     if event::is_definition(sql, context.mode) {
+        // An import waits for older snapshots before it lists the events to pause.
+        let mut snapshot = Some(session.exec.catalog()).filter(|it| it.has_imports());
         super::implicit_commit::commit_before(session, sql).await?;
         let change = async |session: &mut Session| {
             run(session).await?;
+            snapshot = None;
             Box::pin(super::binlog::log(session, sql)).await
         };
         session.run_audited(AuditCategory::Routines, sql, change).await?;

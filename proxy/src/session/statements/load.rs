@@ -207,7 +207,8 @@ impl Session {
                 PlanObstacle::NeedsIds { .. }
                 | PlanObstacle::Held(_)
                 | PlanObstacle::Locked(_)
-                | PlanObstacle::Switching(..),
+                | PlanObstacle::Switching(..)
+                | PlanObstacle::EventsPaused(_),
             ) => {
                 return Err(SqlError::internal("a LOAD DATA chunk could not be planned").into());
             }

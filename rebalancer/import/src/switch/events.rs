@@ -1,6 +1,7 @@
 //! Disables the origin's events for a switch, since no hold can stop them. Both sides keep their own
 //! schedules, so an execution that falls into the switch would be skipped or repeated. The switch therefore
-//! begins at a time when none is due, and none is running.
+//! begins at a time when none is due, and none is running. Proxies hold clients' changes of events
+//! meanwhile, which the import would otherwise overwrite.
 
 use super::{POLL_INTERVAL, SWITCH_MAX};
 use crate::{
@@ -45,7 +46,7 @@ impl Link {
         )))
     }
 
-    /// Disables the events on the origin's `primary`. Returns the time at which the switch must be
+    /// Disables the enabled events on the origin's `primary`. Returns the time at which the switch must be
     /// aborted, so that they are enabled again before the next one is due.
     pub(super) async fn pause_events(
         &mut self,
@@ -62,15 +63,24 @@ impl Link {
             return tracker.save().await.map(|()| None);
         }
 
+        if events.is_empty() {
+            return Ok(None);
+        }
+
         let mut limit = None;
-        if !force && !events.is_empty() {
+        if !force {
             refuse_changed_variables(primary, &events).await?;
             if is_running {
                 limit = self.wait_for_gap(primary, &events, tracker).await?;
-                // One that runs once may have ended meanwhile.
-                events = enabled_events(primary, &databases).await?;
             }
         }
+        let earlier = tracker.job.switch.paused_events.clone();
+        tracker.job.switch.paused_events.extend(events.iter().map(name_of));
+        tracker.save().await?;
+        self.wait_for_statements(limit, tracker).await?;
+        // One of those statements may have changed an event, and one that runs once may have ended.
+        events = enabled_events(primary, &databases).await?;
+
         // The event that is due next is disabled last, and enabled first.
         let now = unix_s(primary).await?;
         let mut order = Vec::new();
@@ -79,9 +89,11 @@ impl Link {
             order.push((next.map_or(u64::MAX, |(time, _)| time), name_of(event)));
         }
         order.sort();
-        tracker.job.switch.paused_events.extend(order.into_iter().map(|(_, name)| name));
+        let names = Vec::from_iter(order.into_iter().map(|(_, name)| name));
+        let earlier = earlier.into_iter().filter(|name| !names.contains(name));
+        tracker.job.switch.paused_events = earlier.chain(names.iter().cloned()).collect();
         tracker.save().await?;
-        for event in tracker.job.switch.paused_events.iter().rev() {
+        for event in names.iter().rev() {
             let disabled = primary.set_event(event, "DISABLE").await;
             disabled.map_err(|error| error.during(format!("disable event {event}")))?;
         }
@@ -90,6 +102,24 @@ impl Link {
             self.wait_for_executions(primary, &events, limit, tracker).await?;
         }
         Ok(limit)
+    }
+
+    /// Waits for the statements that began before the proxies saw the paused events.
+    async fn wait_for_statements(
+        &mut self,
+        limit: Option<Instant>,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let deadline = limit.into_iter().fold(Instant::now() + SWITCH_MAX, Instant::min);
+        let (meta, since) = (tracker.importer.meta.clone(), tracker.saved_at());
+        while !meta.cluster_status().await.is_ok_and(|status| status.is_acknowledged(since)) {
+            if Instant::now() >= deadline {
+                let text = "a statement did not end in time; check SHOW PROCESSLIST, and retry";
+                return Err(ImportError::Blocked(text.to_owned()));
+            }
+            self.follow(tracker, POLL_INTERVAL).await?;
+        }
+        Ok(())
     }
 
     /// Waits until no event is running, and none is due before a switch could end.
@@ -162,6 +192,12 @@ impl Link {
         }
         Ok(())
     }
+}
+
+/// Whether [`Link::pause_events`] has more to do, because an event was created or enabled since.
+pub(super) async fn has_unpaused(primary: &mut Server, databases: &[String]) -> Result<bool> {
+    Ok(!enabled_events(primary, databases).await?.is_empty()
+        && (primary.side == Side::Cluster || runs_events(primary).await?))
 }
 
 fn name_of(event: &Event) -> Name {
