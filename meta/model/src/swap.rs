@@ -1,6 +1,7 @@
 //! Renames a table while its foreign keys and triggers stay with its name. A server would carry
 //! them along, so they are dropped before the rename and created again after it. No I/O.
 
+pub mod conflict;
 pub mod dry_run;
 
 use crate::{
@@ -58,6 +59,14 @@ pub struct Swap {
     pub forward: Vec<SwapStep>,
     /// The steps that undo it.
     pub back: Vec<SwapStep>,
+}
+
+impl Swap {
+    /// Whether it drops a constraint or a trigger, as [`Attachments::around`] does.
+    fn detaches(&self) -> bool {
+        let verbs = ["ALTER TABLE ", "DROP TRIGGER "];
+        self.forward.iter().any(|step| verbs.iter().any(|verb| step.sql.starts_with(verb)))
+    }
 }
 
 /// The definitions that belong to a table's name.

@@ -1,13 +1,28 @@
 //! Tells from a statement's text whether it can reach a table that a schema change holds. It errs
-//! towards yes, which only makes the change wait for the statement.
+//! towards yes, which only makes one of the two wait for the other.
 
-use shardline_model::{catalog::Catalog, function};
+use crate::system_query;
+use shardline_model::{catalog::Catalog, function, schema::SchemaChange};
 use std::collections::BTreeSet;
+
+/// The tables of `information_schema` that list constraints or triggers. `SHOW TRIGGERS` has that word too.
+const LISTINGS: [&str; 10] = [
+    "check_constraints",
+    "innodb_foreign",
+    "innodb_foreign_cols",
+    "innodb_sys_foreign",
+    "innodb_sys_foreign_cols",
+    "key_column_usage",
+    "referential_constraints",
+    "table_constraints",
+    "table_constraints_extensions",
+    "triggers",
+];
 
 /// The lower-case names through which a statement may reach a held table.
 #[derive(Debug, Default)]
 pub struct HeldNames {
-    /// Those of the tables, and of all views and stored functions.
+    /// Those of the tables, of all views and stored functions, and of the listings that a swap changes.
     read: BTreeSet<String>,
     /// Those of tables whose triggers or foreign keys use other tables.
     written: BTreeSet<String>,
@@ -38,33 +53,71 @@ impl HeldNames {
         names.written.extend(parents);
         let functions = catalog.records.get(function::KIND).into_iter().flat_map(|it| it.keys());
         names.read.extend(functions.map(|name| function::fold_name(name)));
+        if catalog.detaching().is_some() {
+            names.read.extend(LISTINGS.into_iter().chain(["trigger"]).map(str::to_owned));
+        }
         Some(names)
     }
 
     /// Whether a complete statement may use a held table.
     pub fn are_used_by(&self, sql: &[u8]) -> bool {
-        let text = String::from_utf8_lossy(sql).to_lowercase();
-        let mut used: BTreeSet<String> = words(&text).collect();
-        if !sql.is_ascii() {
-            used.extend(words(&function::fold_name(&text)));
-        }
-        let has = |name: &str| used.contains(name);
-        let names = |name: &String| match name.chars().all(is_word) {
-            true => has(name),
-            // Its spelling depends on quotes and on the client's character set.
-            false => !sql.is_ascii() || text.contains(['`', '"']),
-        };
-        let writes = ["insert", "update", "delete", "replace", "load"].into_iter().any(has);
-        has("call")
-            || has("execute")
-            || has("handler")
-            || self.read.iter().any(names)
-            || (writes && self.written.iter().any(names))
+        let text = Words::of(sql);
+        let writes = text.has_any(&["insert", "update", "delete", "replace", "load"]);
+        text.has_any(&["call", "execute", "handler"])
+            || self.read.iter().any(|name| text.may_name(name))
+            || (writes && self.written.iter().any(|name| text.may_name(name)))
     }
 }
 
-fn words(text: &str) -> impl Iterator<Item = String> {
-    text.split(|it| !is_word(it)).filter(|word| !word.is_empty()).map(str::to_lowercase)
+/// Returns the swaps during which a statement would show a definition without its constraints or triggers.
+pub fn swaps_shown_by<'c>(
+    catalog: &'c Catalog,
+    sql: &[u8],
+    database: Option<&str>,
+) -> Vec<&'c SchemaChange> {
+    let text = Words::of(sql);
+    let is_show = text.has_any(&["show"]);
+    let lists = (is_show || system_query::is_mentioned(sql, database)) && text.has_any(&LISTINGS);
+    let shows = |swap: &SchemaChange| {
+        let mut tables = swap.tables.iter().filter_map(|id| catalog.table_by_id(*id));
+        text.has_any(&["trigger"]) || tables.any(|it| text.may_name(&it.name.to_lowercase()))
+    };
+    let is_show_create = is_show && text.has_any(&["create"]);
+    let swaps = catalog.schema_changes.values().map(|it| &**it).filter(|it| it.is_detaching());
+    swaps.filter(|it| lists || (is_show_create && shows(it))).collect()
+}
+
+/// The lower-case words of a statement, also those in its strings and comments.
+struct Words {
+    all: BTreeSet<String>,
+    may_have_odd_names: bool,
+}
+
+impl Words {
+    fn of(sql: &[u8]) -> Self {
+        let split = |text: &str| {
+            let words = text.split(|it| !is_word(it)).filter(|word| !word.is_empty());
+            Vec::from_iter(words.map(str::to_lowercase))
+        };
+        let text = String::from_utf8_lossy(sql).to_lowercase();
+        let mut all = BTreeSet::from_iter(split(&text));
+        if !sql.is_ascii() {
+            all.extend(split(&function::fold_name(&text)));
+        }
+        Self { all, may_have_odd_names: !sql.is_ascii() || text.contains(['`', '"']) }
+    }
+
+    fn has_any(&self, words: &[&str]) -> bool {
+        words.iter().any(|word| self.all.contains(*word))
+    }
+
+    fn may_name(&self, name: &str) -> bool {
+        match name.chars().all(is_word) {
+            true => self.all.contains(name),
+            // Its spelling depends on quotes and on the client's character set.
+            false => self.may_have_odd_names,
+        }
+    }
 }
 
 #[cfg(test)]

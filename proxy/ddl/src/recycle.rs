@@ -14,7 +14,7 @@ use shardline_model::{
     retention_clock::RetentionClock,
     schema::ApplyDetection,
     sql::{quote_identifier, quote_qualified},
-    swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep},
+    swap::{Attachments, INTERNAL_DATABASE, Swap, SwapStep, conflict::RelatedTables},
     version::Requires,
 };
 use shardline_router::plan::TableName;
@@ -108,8 +108,7 @@ pub fn keep_rows(
     wanted.swap = Some(Swap { forward, back });
     wanted.back = Some("DO 0".to_owned());
     wanted.tables.extend(catalog.children_of(table).iter().map(|(child, _)| child.id));
-    let children = catalog.children_of(table).into_iter().map(|(child, _)| child);
-    wanted.assumes_unchanged = children.chain([table]).cloned().collect();
+    wanted.assumes_unchanged = Some(RelatedTables::of(catalog, table));
     let entry = RecycledTable {
         id: 0,
         stored_as,
@@ -167,7 +166,12 @@ pub fn restore(
     let change = Change::Recycle(Requires, RecycleChange::Restore(entry.id, name.to_owned()));
     let mut trial = catalog.clone();
     trial.apply(&change).map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
+    let summary = format!("UNDROP TABLE {full}");
+    // The catalog keeps a cutover from starting while a statement with REFERENCES runs.
+    let constraints = Vec::from_iter(own.own.iter().map(|it| it.line.as_str())).join(", ");
+    let statement = format!("{summary} {constraints}");
     let mut wanted = SchemaChangeSpec {
+        summary: Some(summary),
         swap: Some(Swap { forward, back }),
         back: Some("DO 0".to_owned()),
         told: ApplyDetection::Again(Vec::new()),
@@ -175,7 +179,7 @@ pub fn restore(
         logged: Some(Logged::Incident(format!(
             "table {full} was restored from the recycle bin; copy it from the cluster"
         ))),
-        ..spec::of_table(&target, None, format!("UNDROP TABLE {full}").as_bytes())
+        ..spec::of_table(&target, None, statement.as_bytes())
     };
     let table = trial.table(database, name).cloned();
     let table = table.ok_or_else(|| SqlError::no_such_table(database, name))?;

@@ -11,7 +11,7 @@ use shardline_model::{
     },
     shadow::Shadow,
     sql::quote_qualified,
-    swap::Swap,
+    swap::{Swap, conflict::RelatedTables},
 };
 use shardline_router::plan::TableName;
 use std::{
@@ -50,8 +50,8 @@ pub struct SchemaChangeSpec {
     pub checks: Vec<RowCheck>,
     /// A table that was empty, and must still be so once the change has locked it.
     pub assumes_empty: Option<TableId>,
-    /// A table's children and then the table, as it was prepared with them. They must be the same when it runs.
-    pub assumes_unchanged: Vec<std::sync::Arc<Table>>,
+    /// The tables that it was prepared with. They must be the same when it runs.
+    pub assumes_unchanged: Option<RelatedTables>,
     /// A statement without effect, which waits for the transactions that use a changed function.
     pub drain: Option<String>,
     /// Steps that run instead of `forward` and `back`.
@@ -179,7 +179,7 @@ pub fn of_objects(objects: BTreeSet<SchemaObject>, sql: &[u8]) -> SchemaChangeSp
         user_variables: Vec::new(),
         checks: Vec::new(),
         assumes_empty: None,
-        assumes_unchanged: Vec::new(),
+        assumes_unchanged: None,
         drain: None,
         swap: None,
         shadow: None,

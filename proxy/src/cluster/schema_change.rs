@@ -2,7 +2,6 @@
 //! any shard is modified, is driven by one proxy, and is taken over by another if that proxy fails.
 //! Sessions submit changes and wait for them. Modules are listed in reading order.
 
-mod rivals;
 mod settings;
 pub(crate) mod unlogged_settings;
 
@@ -68,7 +67,7 @@ pub(crate) struct Preconditions {
     /// A table that must be empty.
     pub(crate) assumes_empty: Option<TableId>,
     /// The tables whose foreign keys and triggers its steps repeat.
-    pub(crate) assumes_unchanged: Vec<Arc<shardline_model::catalog::Table>>,
+    pub(crate) assumes_unchanged: Option<shardline_model::swap::conflict::RelatedTables>,
     /// A statement that must get its metadata lock on every shard.
     pub(crate) drain: Option<String>,
 }

@@ -183,4 +183,77 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_undropped_child_keeps_its_key_through_swaps_of_the_parent() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut other) = (create(&cluster).await?, cluster.connect().await?);
+        sql::run(&mut client, &["SET foreign_key_checks = 0"]).await?;
+        let keys = "SELECT constraint_schema, unique_constraint_schema, referenced_table_name \
+                    FROM information_schema.referential_constraints";
+        for turn in 0..24 {
+            sql::run(&mut other, &["DROP TABLE d.c"]).await?;
+            let is_over = AtomicBool::new(false);
+            let undrop = async {
+                tokio::time::sleep(std::time::Duration::from_millis(turn * 5)).await;
+                let undropped = ends_with(&cluster, 0, &["table", "undrop", "d.c"]).await;
+                is_over.store(true, Ordering::Relaxed);
+                undropped
+            };
+            let truncate = async {
+                for _ in (0..8).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                    sql::run(&mut client, &["TRUNCATE p", "INSERT INTO p (id) VALUES (1), (2)"])
+                        .await?;
+                }
+                anyhow::Ok(())
+            };
+            tokio::try_join!(undrop, truncate)?;
+
+            for shard in ["s1", "s2"] {
+                let found = sql::rows(&mut cluster.connect_shard(shard).await?, keys).await?;
+                assert_eq!(found, [["d", "d", "p"]], "turn {turn}");
+            }
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn definitions_are_shown_whole_during_swaps() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = create(&cluster).await?;
+        sql::run(&mut client, &["CREATE TRIGGER g BEFORE INSERT ON c FOR EACH ROW SET NEW.n = 7"])
+            .await?;
+        let is_over = AtomicBool::new(false);
+        let swap = async {
+            for kind in ["BIGINT", "INT"].repeat(3) {
+                for _ in 0..3 {
+                    sql::run(&mut client, &["TRUNCATE c", "INSERT INTO c VALUES (1, 1, 0)"])
+                        .await?;
+                }
+                let job =
+                    start(&mut client, &format!("ALTER TABLE c MODIFY n {kind} ASYNC")).await?;
+                reach(&mut client, &job, "watching").await?;
+                steer(&mut client, "finish", &job).await?;
+                reach(&mut client, &job, "finished").await?;
+            }
+            is_over.store(true, Ordering::Relaxed);
+            anyhow::Ok(())
+        };
+        let read = async |query: &str, expected: &str| {
+            let mut reader = cluster.connect().await?;
+            for _ in (0..1_000_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                let shown = sql::rows(&mut reader, query).await?.concat().concat();
+                anyhow::ensure!(shown.contains(expected), "{query}: {shown}");
+            }
+            anyhow::Ok(())
+        };
+        tokio::try_join!(
+            swap,
+            read("SHOW CREATE TABLE d.c", "FOREIGN KEY"),
+            read("SHOW TRIGGERS FROM d", "NEW.n = 7"),
+            read("SHOW CREATE TRIGGER d.g", "NEW.n = 7"),
+            read("SELECT delete_rule FROM information_schema.referential_constraints WHERE constraint_schema = 'd'", "CASCADE"),
+        )
+        .map(drop)
+    }
 }

@@ -126,7 +126,7 @@ impl SchemaChangeDriver {
                 // The rebalancer drives a change with a shadow table.
                 SchemaStage::Draining(_) | SchemaStage::Swapping(..) => DriverAction::Over,
                 SchemaStage::Running { before, back } => {
-                    match self.yield_to_rivals(&change).await {
+                    match self.yield_to_conflicts(&change).await {
                         Some(next) => next,
                         None => self.shards(&change, before, *back).await,
                     }

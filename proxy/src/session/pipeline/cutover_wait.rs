@@ -14,6 +14,7 @@ use crate::{
     },
     session::Session,
 };
+use shardline_ddl::held_names::swaps_shown_by;
 use shardline_model::{
     catalog::Catalog,
     id::{Epoch, MoveId, ShardId},
@@ -137,20 +138,7 @@ impl Session {
             self.check_table_locks(template, input.catalog)?;
         }
         let found = |id: &MoveId| input.catalog.transfer(*id);
-        let waits = template.waits(input, plan);
-        let waits: SmallVec<[ObservedHold; 1]> = waits
-            .iter()
-            .filter_map(found)
-            .filter(|one| {
-                let firm =
-                    matches!(one.kind, TransferKind::DrainingSchema | TransferKind::RunningSchema);
-                firm || !self.was_there_before(one, one.since)
-            })
-            .map(|one| ObservedHold::of(&one))
-            .collect();
-        if !waits.is_empty() {
-            return Err(PlanObstacle::Held(waits));
-        }
+        self.check_holds(&template.waits(input, plan), input.catalog)?;
         let traits = template.traits();
         if self.entered.is_empty() || traits.writes || traits.locks {
             return Ok(());
@@ -167,6 +155,25 @@ impl Session {
             true => Err(PlanObstacle::SnapshotTooOld),
             false => Ok(()),
         }
+    }
+
+    /// Fails if the statement must wait for one of these transfers.
+    fn check_holds(&self, ids: &[MoveId], catalog: &Catalog) -> Result<(), PlanObstacle> {
+        let must_wait = |one: &Transfer| {
+            let firm =
+                matches!(one.kind, TransferKind::DrainingSchema | TransferKind::RunningSchema);
+            firm || !self.was_there_before(one, one.since)
+        };
+        let holds = ids.iter().filter_map(|id| catalog.transfer(*id)).filter(must_wait);
+        let holds = SmallVec::from_iter(holds.map(|one| ObservedHold::of(&one)));
+        if holds.is_empty() { Ok(()) } else { Err(PlanObstacle::Held(holds)) }
+    }
+
+    /// Holds a statement that shows constraints or triggers while a swap may have dropped them.
+    #[cold]
+    pub(super) fn check_swaps(&self, sql: &[u8], catalog: &Catalog) -> Result<(), PlanObstacle> {
+        let swaps = swaps_shown_by(catalog, sql, self.exec.state.database());
+        self.check_holds(&Vec::from_iter(swaps.iter().map(|it| it.id)), catalog)
     }
 
     /// Whether [`Session::check_moves`] can fail for this template.

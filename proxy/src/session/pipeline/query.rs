@@ -335,6 +335,10 @@ impl Session {
             return Err(PlanObstacle::Rewrite(Rewrite::SetVariables, error));
         }
 
+        if catalog.detaching().is_some() {
+            self.check_swaps(statement.sql, catalog)?;
+        }
+
         let may_everything = self.is_exempt_from_checks(catalog);
         let view = SessionView {
             database: self.exec.state.database(),

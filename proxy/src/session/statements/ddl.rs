@@ -21,7 +21,6 @@ pub(crate) mod global_index;
 
 mod dry_run;
 mod scratch_conflict;
-mod swap_wait;
 mod trial;
 mod unsharded;
 mod values;

@@ -8,11 +8,10 @@ use futures_util::future::join_all;
 use shardline_model::{
     catalog::Catalog,
     change::Change,
-    id::TableId,
     moves::{MoveState, hold_max},
     schema::{SchemaChange, SchemaStage},
     sql::quote_qualified,
-    swap::Attachments,
+    swap::{Attachments, conflict::RelatedTables},
     version::Requires,
 };
 use shardline_repair::{
@@ -286,20 +285,18 @@ impl ShadowRun {
     }
 }
 
-/// Whether the tables of a swap have not changed since the earlier catalog, not even back and forth, and
-/// no other schema change is about to change them.
+/// Whether the table of a swap and its related tables have not changed since the earlier catalog, and no
+/// other schema change is about to change them.
 fn keeps_attachments(before: &Catalog, now: &Catalog, swap: &SchemaChange) -> bool {
-    let table = swap.work.shadow.as_ref().and_then(|shadow| now.table_by_id(shadow.table));
-    let is_unchanged = |id: &TableId| {
-        before
-            .table_by_id(*id)
-            .zip(now.table_by_id(*id))
-            .is_some_and(|(old, new)| Arc::ptr_eq(old, new))
+    let table = swap.work.shadow.as_ref().and_then(|shadow| before.table_by_id(shadow.table));
+    let has_conflict = |catalog: &Catalog| {
+        let others = catalog.schema_changes.values();
+        let mut open = others.filter(|it| it.work.shadow.is_none() || it.stage.is_running());
+        open.any(|it| it.may_disturb(swap) || it.conflicts_with(swap, catalog))
     };
-    let is_rival = |other: &Arc<SchemaChange>| {
-        (other.work.shadow.is_none() || other.stage.is_running()) && other.may_disturb(swap)
-    };
-    table.is_some_and(|table| now.tables_of_swap(table) == swap.tables)
-        && swap.tables.iter().all(is_unchanged)
-        && !before.schema_changes.values().chain(now.schema_changes.values()).any(is_rival)
+    table.is_some_and(|table| {
+        RelatedTables::of(before, table).are_unchanged(now)
+            && now.tables_of_swap(table) == swap.tables
+    }) && !has_conflict(before)
+        && !has_conflict(now)
 }

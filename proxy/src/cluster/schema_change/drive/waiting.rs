@@ -6,7 +6,7 @@
 use super::{DriverAction, SchemaChangeDriver};
 use crate::{
     cluster::schema_change::{
-        in_doubt, log, rivals, row_probe, shard_add,
+        in_doubt, log, row_probe, shard_add,
         shards::{self, Locks},
     },
     error::{SqlError, number},
@@ -37,7 +37,7 @@ impl SchemaChangeDriver {
         }
         self.at_rest = Some(self.shared.schema_changes.at_rest.clone().read_owned().await);
         if self.shared.meta.catalog().barrier.is_some()
-            || rivals::must_wait(&self.shared.meta.catalog(), change)
+            || self.shared.meta.catalog().has_earlier_conflict(change)
         {
             self.at_rest = None;
             return DriverAction::Pause;
@@ -72,14 +72,17 @@ impl SchemaChangeDriver {
 
     /// Returns what a running change does instead of its first statement, if a related table is changing or
     /// has changed.
-    pub(super) async fn yield_to_rivals(&mut self, change: &SchemaChange) -> Option<DriverAction> {
+    pub(super) async fn yield_to_conflicts(
+        &mut self,
+        change: &SchemaChange,
+    ) -> Option<DriverAction> {
         if self.has_attempted {
             return None;
         }
         let catalog = Catalog::clone(&self.shared.meta.catalog());
-        let assumed = &self.preconditions.assumes_unchanged;
-        let must_wait = rivals::must_wait(&catalog, change);
-        if !assumed.is_empty() && (must_wait || rivals::has_changed(&catalog, assumed)) {
+        let assumed = self.preconditions.assumes_unchanged.as_ref();
+        let must_wait = catalog.has_earlier_conflict(change);
+        if assumed.is_some_and(|it| must_wait || !it.are_unchanged(&catalog)) {
             self.error = Some(SqlError::table_definition_changed());
             let next = self.end(change, SchemaEnd::Undone).await;
             self.error.take_if(|_| !matches!(next, DriverAction::Over));

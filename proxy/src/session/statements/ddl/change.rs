@@ -4,7 +4,7 @@
 use super::{
     check_not_moving, job_wait,
     prepare::{self, PreparedDdl},
-    recycle, reshard, reshard_keys, scratch_conflict, swap_wait, trial, unsharded,
+    recycle, reshard, reshard_keys, scratch_conflict, trial, unsharded,
 };
 use crate::{
     cluster::{
@@ -97,9 +97,9 @@ impl Session {
             check_not_moving(&catalog, &ddl.kind)?;
             let prepared = prepare::prepared(self, &catalog, ddl).await;
             let is_answered = matches!(prepared, Ok(PreparedDdl::Answered));
-            if !is_answered && swap_wait::has_met_swap(&catalog, &self.exec.catalog()) {
+            if !is_answered && self.exec.catalog().has_detached_since(&catalog) {
                 drop(catalog);
-                swap_wait::wait(&mut self.exec, deadline).await?;
+                job_wait::wait_for_swap(&mut self.exec, deadline).await?;
                 continue;
             }
             let wanted = match prepared? {
@@ -377,10 +377,10 @@ impl Session {
             };
             let prepared =
                 recycle::keep_rows(&mut self.exec, (&catalog, &dropped), &mut wanted).await;
-            let is_outdated = swap_wait::has_met_swap(&catalog, &self.exec.catalog());
+            let is_outdated = self.exec.catalog().has_detached_since(&catalog);
             drop(catalog);
             if is_outdated {
-                swap_wait::wait(&mut self.exec, deadline).await?;
+                job_wait::wait_for_swap(&mut self.exec, deadline).await?;
                 continue;
             }
             prepared?;
@@ -453,7 +453,7 @@ pub(super) async fn apply_prerequisite(
     let lease = exec.shared.lease.load_full().filter(|lease| lease.valid());
     let me = lease.ok_or_else(SqlError::no_lease)?.incarnation();
     let (objects, assumes_empty) = (wanted.objects.clone(), wanted.assumes_empty);
-    let may_be_outdated = !wanted.assumes_unchanged.is_empty();
+    let may_be_outdated = wanted.assumes_unchanged.is_some();
     let preconditions = schema_change::Preconditions {
         assumes_empty,
         assumes_unchanged: wanted.assumes_unchanged.clone(),

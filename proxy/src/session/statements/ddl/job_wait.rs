@@ -48,6 +48,16 @@ pub(super) async fn wait_behind(
     waited
 }
 
+/// Waits until the shards have all their constraints again, so that DDL can be prepared. The caller
+/// must hold no catalog snapshot.
+pub(super) async fn wait_for_swap(exec: &mut Executor, deadline: Instant) -> Result<(), Failure> {
+    let blocker = |catalog: &Catalog| catalog.detaching().map(|it| it.job);
+    if Instant::now() < deadline && wait_behind(exec, deadline, blocker).await? {
+        return Ok(());
+    }
+    Err(SqlError::blocked_by("another schema change (see SHOW JOBS)").into())
+}
+
 /// Waits for the outcome of the statement's own change. KILL QUERY or a disconnect runs `cancel`.
 /// That may be too late, so a killed statement keeps waiting, and reports what really happened.
 pub(super) async fn await_outcome<T>(
