@@ -88,6 +88,21 @@ impl Server {
         Ok(Object { kind, name: name.clone(), definition: definition? })
     }
 
+    /// Reads a listed object; `None` if a client has dropped or renamed it since.
+    pub(crate) async fn listed_object(
+        &mut self,
+        kind: ObjectKind,
+        name: &Name,
+    ) -> Result<Option<Object>> {
+        match self.object(kind, name).await {
+            Err(error) if error.is_rejection() => {
+                let is_listed = self.objects(&name.0, kind).await?.iter().any(|it| it.0 == *name);
+                if is_listed { self.object(kind, name).await.map(Some) } else { Ok(None) }
+            }
+            read => read.map(Some),
+        }
+    }
+
     /// Runs an object's `CREATE` under its own settings.
     async fn run_create(&mut self, object: &DefinitionEntry) -> Result<()> {
         let creation = object.creation(Destination {
@@ -141,7 +156,9 @@ impl Server {
 
     /// Whether [`Self::set_event`] would give the variables of an event another collation.
     pub(crate) async fn would_change_variables(&mut self, name: &Name) -> Result<bool> {
-        let event = self.object(ObjectKind::Event, name).await?;
+        let Some(event) = self.listed_object(ObjectKind::Event, name).await? else {
+            return Ok(false);
+        };
         let now = self.value(&collation_sql(&name.0)).await?;
         let create = &event.definition.create;
         let is_older = event.definition.settings.iter().any(|it| it.database_collation != now);
@@ -233,7 +250,10 @@ pub(crate) async fn sync(
         let (before, mut rejected) = (missing.len(), Vec::new());
         for (kind, name, _) in missing {
             let created = async {
-                let mut object = origin.object(kind, &name).await?;
+                // The binlog brings that change.
+                let Some(mut object) = origin.listed_object(kind, &name).await? else {
+                    return Ok(Ok(true));
+                };
                 if let Some(change) =
                     dialect.changed_in_program(&object).filter(|_| dialect.keeps_collations)
                 {

@@ -104,7 +104,8 @@ impl Link {
         let mut triggers = Vec::new();
         for database in tracker.job.settings.databases.clone() {
             for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
-                let mut trigger = self.origin.object(ObjectKind::Trigger, &name).await?;
+                let trigger = self.origin.listed_object(ObjectKind::Trigger, &name).await?;
+                let Some(mut trigger) = trigger else { continue };
                 definers::restore_recorded(&mut trigger, &tracker.job);
                 triggers.push(trigger);
             }
@@ -263,7 +264,9 @@ impl Link {
         for database in &tracker.job.settings.databases {
             for kind in [ObjectKind::Trigger, ObjectKind::Event] {
                 for (name, _) in self.origin.objects(database, kind).await? {
-                    let object = self.origin.object(kind, &name).await?;
+                    let Some(object) = self.origin.listed_object(kind, &name).await? else {
+                        continue;
+                    };
                     definers.extend(
                         object.definition.definer_clause().map(|clause| (name, clause.to_owned())),
                     );
