@@ -93,6 +93,8 @@ mod slow {
             sql::run(&mut cluster.connect_shard("s1").await?, &[damage]).await?;
             let refusal = ends_with(&cluster, 5, &add).await?;
             ensure!(refusal.contains(&format!("the shards differ in {object}")), "{refusal}");
+            let backup = ends_with(&cluster, 0, &["backup", "create"]).await?;
+            assert_eq!(backup.contains("d.b (rows that differ"), object == "d.b", "{backup}");
             ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s2"]).await?;
         }
 

@@ -1,4 +1,4 @@
-//! The parts of the data check that an import and `shard add` need. They change nothing.
+//! The parts of the data check that an import, a backup and `shard add` need. They change nothing.
 
 use super::{
     plan::{Authority, Subject},
@@ -83,16 +83,33 @@ impl ControlPlane {
                 return refuse(format!("{database}.{}", it.name), &it.problem);
             }
         }
-        for table in catalog.tables().filter(|it| it.kind == TableKind::Broadcast && !it.is_view())
+        match self
+            .compare_broadcast_copies(&Vec::from_iter(catalog.databases.keys().cloned()))
+            .await
+            .first()
         {
+            Some(it) => refuse(format!("{}.{}", it.database, it.name), &it.problem),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the broadcast tables of these databases whose rows differ between shards.
+    pub(crate) async fn compare_broadcast_copies(
+        &self,
+        databases: &[String],
+    ) -> Vec<Inconsistency> {
+        let (catalog, mut found) = (self.catalog(), Vec::new());
+        for table in tables_of(&catalog, databases) {
+            if table.kind != TableKind::Broadcast {
+                continue;
+            }
             match self.first_inconsistent_row(table, &Subject::Broadcast(table.id)).await {
-                Ok(Some(row)) => return refuse(format!("{}.{}", table.database, table.name), &row),
-                Ok(None) => {}
-                // The copy itself waits for a changing table, and rejects one without a key.
+                Ok(row) => found.extend(row.map(|row| inconsistency(table, row))),
+                // A copy itself waits for a changing table.
                 Err(reason) => tracing::warn!(reason, "cannot compare a broadcast table's copies"),
             }
         }
-        Ok(())
+        found
     }
 
     async fn compare_programs(

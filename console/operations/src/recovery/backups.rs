@@ -328,7 +328,11 @@ impl Recovery {
         let taken = async {
             match past {
                 Some(past) => past.take(wanted, &running.control.progress).await,
-                None => take(&wanted, &running.control.progress).await,
+                None => {
+                    let manifest = take(&wanted, &running.control.progress).await?;
+                    backup.omitted.extend(Box::pin(self.differing_copies(&manifest)).await);
+                    Ok(manifest)
+                }
             }
         };
         match self.cancellable(&running, taken).await {
@@ -345,6 +349,14 @@ impl Recovery {
         }
         backup.took_ms = Some(millis(begun));
         self.put_final_task_record(&backup).await;
+    }
+
+    /// Names the broadcast tables of which a backup has one of several different copies.
+    async fn differing_copies(&self, manifest: &Manifest) -> Vec<String> {
+        let databases = Vec::from_iter(manifest.databases.iter().map(|it| it.name.clone()));
+        let differing = self.control.compare_broadcast_copies(&databases).await.into_iter();
+        let part = "rows that differ between its copies; run `shardline inspect data check`";
+        bounded(differing.map(|it| format!("{}.{} ({part})", it.database, it.name)).collect())
     }
 
     /// At the record limit, drops the record of the oldest failed backup.
