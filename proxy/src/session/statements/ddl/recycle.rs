@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 /// Errors that say nothing about the table: too many connections, a shutdown, a lock wait timeout,
 /// a deadlock, kills and time limits.
-const TRANSIENT: [u16; 8] = [1040, 1053, 1205, 1213, 1317, 1927, 1969, 3024];
+pub(super) const TRANSIENT: [u16; 8] = [1040, 1053, 1205, 1213, 1317, 1927, 1969, 3024];
 
 /// The number of a note that no server gives.
 const UNKNOWN_ERROR: u16 = 1105;

@@ -5,6 +5,7 @@ use super::{
     change::{self, SchemaChangeSpec, object},
     check_database, dry_run,
     prepare::{self, PreparedDdl},
+    recycle::TRANSIENT,
 };
 use crate::{
     cluster::{
@@ -165,7 +166,11 @@ async fn restore_sql(
     let shown = match session.exec.query_shard(shard, &show).await {
         Ok(shown) => texts(shown).concat(),
         // A view that the server lacks or cannot open must still be dropped or replaced.
-        Err(Failure::Sql(_)) => Vec::new(),
+        Err(Failure::Sql(error))
+            if error.is_from_server() && !TRANSIENT.contains(&error.number) =>
+        {
+            Vec::new()
+        }
         Err(failure) => return Err(failure),
     };
     let [_, Some(create), _, Some(collation)] = shown.as_slice() else {
