@@ -350,6 +350,24 @@ async fn another_proxy_goes_on_when_one_is_killed() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_takeover_completes_a_truncate_only_if_it_has_begun() -> Result<()> {
+    let mut cluster = start(2).await?;
+    for (point, rows) in [("schema.running=crash", ROWS), ("schema.shard_done/1=crash", 0)] {
+        cluster.proxies[0].process.kill().await?;
+        cluster.proxies[0].restart_in(vec![("SHARDLINE_FAULTS".into(), point.into())]).await?;
+        cluster.wait_proxy(0).await?;
+        ensure!(client(&cluster, 0).await?.query_drop("TRUNCATE t").await.is_err(), "{point}");
+
+        let count = wait::until("the takeover", TAKEOVER_MAX, async || {
+            sql::value(&mut client(&cluster, 1).await?, "SELECT COUNT(*) FROM t").await
+        });
+        assert_eq!(count.await?, rows.to_string(), "{point}");
+        at_rest(&cluster).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_shard_that_dies_in_the_middle_gets_its_part_later() -> Result<()> {
     let mut cluster = start(1).await?;
     cluster.proxies[0].process.kill().await?;

@@ -66,6 +66,25 @@ pub(super) async fn begin(
     join_all(entry.shards.iter().map(|shard| async { (*shard, write(*shard).await) })).await
 }
 
+/// Whether any shard has the record of [`begin`], or may have run the change without one.
+pub(super) async fn may_have_begun(
+    shared: &Shared,
+    change: &SchemaChange,
+) -> Result<bool, ControlError> {
+    let Some(entry) = Entry::of(&shared.meta.catalog(), change) else { return Ok(true) };
+    let select = format!("SELECT 1 FROM _shardline.schema_log WHERE job = {}", change.job.0);
+    for shard in entry.shards {
+        match shared.distributed.control.query(shard, &select).await {
+            Ok(found) if !found.rows.is_empty() => return Ok(true),
+            Err(error) if !error.number().is_some_and(|it| schema_log::MISSING.contains(&it)) => {
+                return Err(error);
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(false)
+}
+
 /// Records the outcome. Returns false if that must be retried. A row that a server refuses to
 /// update stays in doubt, which is safe.
 pub(super) async fn end(shared: &Shared, change: &SchemaChange, end: SchemaEnd) -> bool {

@@ -15,6 +15,7 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     id::{Epoch, ShardId},
+    recycle::RecycleChange,
     schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaObject, SchemaStage},
 };
 use std::{
@@ -82,8 +83,20 @@ impl SchemaChangeDriver {
         let catalog = Catalog::clone(&self.shared.meta.catalog());
         let assumed = self.preconditions.assumes_unchanged.as_ref();
         let must_wait = catalog.has_earlier_conflict(change);
-        if assumed.is_some_and(|it| must_wait || !it.are_unchanged(&catalog)) {
-            self.error = Some(SqlError::table_definition_changed());
+        let is_recycling = |it: &Change| matches!(it, Change::Recycle(_, RecycleChange::Put(_)));
+        // A takeover does not know what the change was prepared with.
+        let is_unknown = self.asker.is_none() && change.work.changes.iter().any(is_recycling);
+        let is_outdated = match is_unknown {
+            true => match log::may_have_begun(&self.shared, change).await {
+                Ok(has_begun) => !has_begun,
+                Err(_) => return Some(DriverAction::Pause),
+            },
+            false => assumed.is_some_and(|it| must_wait || !it.are_unchanged(&catalog)),
+        };
+        if is_outdated {
+            let error =
+                if is_unknown { SqlError::interrupted } else { SqlError::table_definition_changed };
+            self.error = Some(error());
             let next = self.end(change, SchemaEnd::Undone).await;
             self.error.take_if(|_| !matches!(next, DriverAction::Over));
             return Some(next);
