@@ -124,6 +124,14 @@ impl SqlError {
         )
     }
 
+    /// A transaction waits for a swap, which may be waiting for one of its metadata locks.
+    pub fn blocks_schema_change() -> Self {
+        Self::rolled_back(
+            "blocks_schema_change",
+            "it waited for a schema change that may need one of its metadata locks",
+        )
+    }
+
     /// A database's guard was lowered while a transaction was requesting it.
     pub fn guard_not_up() -> Self {
         Self::rolled_back(

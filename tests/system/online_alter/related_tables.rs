@@ -6,7 +6,7 @@ mod slow {
         operations::ends_with,
     };
     use anyhow::Result;
-    use mysql_async::Conn;
+    use mysql_async::{Conn, prelude::Queryable};
     use shardline_tests::{UpCluster, sql};
     use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -255,5 +255,43 @@ mod slow {
             read("SELECT delete_rule FROM information_schema.referential_constraints WHERE constraint_schema = 'd'", "CASCADE"),
         )
         .map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_transaction_on_the_parent_does_not_stall_a_truncate_or_an_undrop() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (mut client, mut reader) = (create(&cluster).await?, cluster.connect().await?);
+        let is_over = AtomicBool::new(false);
+        let swap = async {
+            for _ in 0..3 {
+                sql::run(
+                    &mut client,
+                    &["TRUNCATE c", "INSERT INTO c VALUES (1, 1, 0)", "DROP TABLE c"],
+                )
+                .await?;
+                ends_with(&cluster, 0, &["table", "undrop", "d.c"]).await?;
+            }
+            is_over.store(true, Ordering::Relaxed);
+            anyhow::Ok(())
+        };
+        let read = async {
+            for _ in (0..100_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+                let statements = [
+                    "BEGIN",
+                    "SELECT * FROM d.p",
+                    "DO SLEEP(0.05)",
+                    "SHOW TRIGGERS FROM d",
+                    "COMMIT",
+                ];
+                for statement in statements {
+                    match reader.query_drop(statement).await {
+                        Err(error) if sql::error_number(&error) == Some(1213) => break,
+                        done => done?,
+                    }
+                }
+            }
+            anyhow::Ok(())
+        };
+        tokio::try_join!(swap, read).map(drop)
     }
 }

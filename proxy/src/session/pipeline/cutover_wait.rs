@@ -32,6 +32,9 @@ pub(crate) type EnteredShards = SmallVec<[(ShardId, Epoch); 4]>;
 
 /// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
+/// How long an open transaction waits for a running swap. To attach a foreign key, a server locks tables
+/// that are not held, and it cannot see this wait to detect the deadlock.
+const SWAP_WAIT_MAX: Duration = Duration::from_secs(5);
 
 impl Session {
     /// Records the shards that a plan is about to use, under a catalog snapshot of `epoch` that is
@@ -190,10 +193,14 @@ impl Session {
     /// Rolls back a transaction whose snapshot of a shard predates rows that were moved there,
     /// because it would miss them.
     pub(crate) async fn snapshot_too_old(&mut self) -> Failure {
+        self.roll_back_with(SqlError::snapshot_before_cutover()).await
+    }
+
+    async fn roll_back_with(&mut self, error: SqlError) -> Failure {
         let finish = self.exec.transaction.finish(Verb::Rollback, Chain::No);
         // An unresponsive branch is closed, which rolls back too.
         let _ = self.exec.finish(finish).await;
-        SqlError::snapshot_before_cutover().into()
+        error.into()
     }
 
     /// Waits until all of these holds are released. The caller must hold no catalog snapshot.
@@ -223,13 +230,22 @@ impl Session {
         let limit = if schema { SCHEMA_HELD_STATEMENT_MAX } else { HELD_STATEMENT_MAX };
         let hold_max = holds.iter().map(|hold| hold.hold_max).max().unwrap_or_default();
         let mut take_back_at = Instant::now() + hold_max;
+        let yield_at = Instant::now() + SWAP_WAIT_MAX;
         loop {
             epochs.borrow_and_update();
             let catalog: std::sync::Arc<Catalog> = shared.meta.catalog();
             if holds.iter().all(|hold| !hold.stands(&catalog)) {
                 return Ok(());
             }
+            let is_swap = |hold: &ObservedHold| {
+                let change = catalog.schema_changes.get(&hold.id);
+                change.is_some_and(|it| it.is_detaching() && it.stage.is_running())
+            };
+            let must_yield = Instant::now() >= yield_at && holds.iter().any(is_swap);
             drop(catalog);
+            if must_yield && !self.exec.transaction.branches().is_empty() {
+                return Err(Box::pin(self.roll_back_with(SqlError::blocks_schema_change())).await);
+            }
             self.exec.shared.check_lease(Instant::now())?;
             let deadline = began + limit;
             if Instant::now() >= deadline {

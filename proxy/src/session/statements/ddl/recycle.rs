@@ -115,6 +115,11 @@ pub(super) async fn keep_rows(
         .await?;
         let checks = checks_of_rebuild(table, &stored.definition, &stored.attachments);
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
+        // MySQL locks a key's parent to drop or add the key.
+        if !exec.mode.is_mariadb() {
+            let parents = table.foreign_keys().iter().filter_map(|key| catalog.parent_of(key));
+            wanted.tables.extend(parents.filter(|it| !catalog.is_moving(it)).map(|it| it.id));
+        }
         // An undo would compute the generated values again, so the statement is retried until it succeeds.
         if checks.is_some() {
             wanted.back = None;
