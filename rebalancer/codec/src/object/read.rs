@@ -3,7 +3,9 @@
 use super::{DefinitionEntry, ObjectSettings};
 use crate::query::{self, Query, Row, bytes};
 use shardline_binlog::literal;
+use shardline_lexer::{Lexer, SqlMode, TokenKind};
 use shardline_model::sql::{quote_qualified, quote_string};
+use std::ops::Range;
 
 /// The query for the names of a database's objects of one kind, or of its tables and sequences for
 /// `TABLE`. Triggers are in firing order.
@@ -59,18 +61,18 @@ pub async fn read<Q: Query>(
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let sql_mode = text(&next(!matches!(kind, "VIEW" | "SEQUENCE")));
     let time_zone = text(&next(kind == "EVENT"));
-    let mut create = next(true).to_vec();
+    let create = next(true).to_vec();
     let [character_set, collation, database_collation] = [(); 3].map(|()| text(&next(true)));
     let settings =
         ObjectSettings { sql_mode, time_zone, character_set, collation, database_collation };
-    if !matches!(kind, "VIEW" | "SEQUENCE" | "TRIGGER") {
-        encode_name_and_comment(server, &mut create, kind, name, &settings).await?;
-    }
 
     let [kind, database, name] = [kind, database, name].map(str::to_owned);
     let mut entry =
         DefinitionEntry { kind, database, name, settings: Some(settings), ..Default::default() };
     entry.set_statement(&create);
+    if !matches!(&*entry.kind, "VIEW" | "SEQUENCE" | "TRIGGER") {
+        encode_printed_parts(server, &mut entry).await?;
+    }
     if matches!(&*entry.kind, "FUNCTION" | "PROCEDURE") {
         super::parameters::declare_collations(server, &mut entry).await?;
     }
@@ -101,27 +103,26 @@ async fn show_view<Q: Query>(
     shown
 }
 
-/// A server prints a routine's name and comment, and an event's name, in UTF-8 with backslash escapes, whatever the
-/// character set and SQL mode of the rest. Rewrites them to match the rest.
-async fn encode_name_and_comment<Q: Query>(
+/// A server prints a program's name and comment, and the members of a function's return type, in UTF-8 with backslash
+/// escapes, whatever the character set and SQL mode of the rest. Rewrites them to match the rest.
+async fn encode_printed_parts<Q: Query>(
     server: &mut Q,
-    create: &mut Vec<u8>,
-    kind: &str,
-    name: &str,
-    ObjectSettings { character_set, sql_mode, .. }: &ObjectSettings,
+    program: &mut DefinitionEntry,
 ) -> Result<(), Q::Error> {
-    const COMMENT: &[u8] = b"\n    COMMENT '";
-    let comment = find(create, COMMENT).filter(|_| kind != "EVENT").and_then(|at| {
-        let start = at + COMMENT.len();
-        Some(start..start + find(&create[start..], b"'\n")?)
-    });
-    let name = find(create, name.as_bytes()).map(|at| at..at + name.len());
-    for (range, is_escaped) in [(comment, true), (name, false)] {
-        let Some(range) = range else { continue };
+    let ObjectSettings { character_set, sql_mode, .. } =
+        program.settings.clone().unwrap_or_default();
+    let mut create = program.statement();
+    let name = find(&create, program.name.as_bytes()).map(|at| at..at + program.name.len());
+    let strings = printed_strings(&create, &program.kind, &sql_mode).into_iter().rev();
+
+    for (range, is_string) in strings.map(|it| (it, true)).chain(name.map(|it| (it, false))) {
         let Ok(mut text) = String::from_utf8(create[range.clone()].to_vec()) else { continue };
-        if is_escaped && sql_mode.contains("NO_BACKSLASH_ESCAPES") {
-            let plain = |it: &str| it.replace("\\n", "\n").replace("\\r", "\r");
-            text = text.split("\\\\").map(plain).collect::<Vec<_>>().join("\\");
+        if is_string && sql_mode.contains("NO_BACKSLASH_ESCAPES") && text.contains('\\') {
+            text = match program.kind.as_str() {
+                // A proxy prints it without escapes.
+                "EVENT" => event_comment(server, program).await?.replace('\'', "''"),
+                _ => without_escapes(&text),
+            };
         }
         let encoded = if text.is_ascii() {
             text.into_bytes()
@@ -132,7 +133,54 @@ async fn encode_name_and_comment<Q: Query>(
         };
         create.splice(range, encoded);
     }
+    program.set_statement(&create);
     Ok(())
+}
+
+/// Returns the contents of the strings that the server has written itself, in order.
+fn printed_strings(create: &[u8], kind: &str, sql_mode: &str) -> Vec<Range<usize>> {
+    const COMMENT: &[u8] = b"\n    COMMENT '";
+    let mode = SqlMode::default().changed_to(sql_mode).unwrap_or_default();
+    let tokens = Lexer::leading_tokens(create, mode, usize::MAX);
+    let is_any = |at: usize, words: [&str; 2]| words.iter().any(|it| tokens.is_keyword(at, it));
+    let is_string = |at: &usize| tokens.kind(*at) == Some(TokenKind::String);
+    let contents = |at: usize| tokens[at].span.range().start + 1..tokens[at].span.range().end - 1;
+
+    if kind == "EVENT" {
+        let end = (0..tokens.len()).find(|at| is_any(*at, ["COMMENT", "DO"]));
+        let comment = end.filter(|at| tokens.is_keyword(*at, "COMMENT")).map(|at| at + 1);
+        return Vec::from_iter(comment.filter(is_string).map(contents));
+    }
+    let list = (3..tokens.len()).find(|at| {
+        tokens.kind(at - 3) == Some(TokenKind::RightParen)
+            && is_any(at - 2, ["RETURNS", "RETURN"])
+            && is_any(at - 1, ["ENUM", "SET"])
+    });
+    let list = (list.unwrap_or(tokens.len())..tokens.len())
+        .take_while(|at| tokens.kind(*at) != Some(TokenKind::RightParen));
+    let comment = find(create, COMMENT).and_then(|at| {
+        let start = at + COMMENT.len();
+        Some(start..start + find(&create[start..], b"'\n")?)
+    });
+    list.filter(is_string).map(contents).chain(comment).collect()
+}
+
+fn without_escapes(printed: &str) -> String {
+    let plain = |it: &str| it.replace("\\n", "\n").replace("\\r", "\r").replace("\\0", "\0");
+    printed.split("\\\\").map(plain).collect::<Vec<_>>().join("\\")
+}
+
+async fn event_comment<Q: Query>(
+    server: &mut Q,
+    event: &DefinitionEntry,
+) -> Result<String, Q::Error> {
+    let [database, name] =
+        [&event.database, &event.name].map(|it| literal::text("utf8mb4", it.as_bytes()));
+    let sql = format!(
+        "SELECT event_comment FROM information_schema.events \
+         WHERE CAST(event_schema AS BINARY) = {database} AND event_name = {name}"
+    );
+    Ok(query::text(&server.query(sql.as_bytes()).await?.concat(), 0))
 }
 
 fn find(text: &[u8], part: &[u8]) -> Option<usize> {
