@@ -25,18 +25,54 @@ pub fn of_create(create: &str) -> Option<String> {
     let (end, check) = find_check_option(&tokens);
     let mut text = render_mode_independent(&tokens, at + 1, end)?;
     if at > columns {
-        // Some servers do not repeat the column names in the SELECT.
-        let names = String::from_utf8_lossy(create.as_bytes().get(
-            tokens.get(columns)?.span.start as usize..tokens.get(at - 1)?.span.end as usize,
-        )?)
-        .into_owned();
-        text = format!("select * from ({text}) `view` {names}");
+        // MySQL does not repeat the column names in the SELECT.
+        let names = Vec::from_iter((columns + 1..at).step_by(2).map(|it| tokens.text(it)));
+        text = with_column_names(&text, &names).unwrap_or_else(|| {
+            format!(
+                "select * from ({text}) `view` ({})",
+                String::from_utf8_lossy(&names.join(&b','))
+            )
+        });
     }
     if check {
         text.push(' ');
         text.push_str(&render_mode_independent(&tokens, end, tokens.len())?);
     }
     Some(text)
+}
+
+/// Replaces the aliases of a SELECT, so that the view stays updatable. None if it may refer to one.
+fn with_column_names(select: &str, names: &[&[u8]]) -> Option<String> {
+    let tokens = Lexer::tokenize(select.as_bytes(), SqlMode::default()).ok()?;
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
+    let is = |at: usize, kind: TokenKind| tokens.kind(at) == Some(kind);
+
+    let (mut aliases, mut depth) = (Vec::new(), 0);
+    for at in (1..tokens.len()).take_while(|_| tokens.is_keyword(0, "SELECT")) {
+        depth += i32::from(is(at, TokenKind::LeftParen)) - i32::from(is(at, TokenKind::RightParen));
+        if depth == 0 && is_any(at, &["FROM", "UNION", "EXCEPT", "INTERSECT"]) {
+            break;
+        }
+        aliases.extend((depth == 0 && tokens.is_keyword(at - 1, "AS")).then_some(at));
+    }
+    let last = *aliases.last().filter(|_| aliases.len() == names.len())?;
+
+    // A server qualifies columns, so an alias is a name that stands alone, in the list or after the tables.
+    let clauses =
+        (last..tokens.len()).find(|at| is_any(*at, &["GROUP", "HAVING", "ORDER", "WINDOW"]));
+    let fold = |name: &[u8]| String::from_utf8_lossy(name).to_lowercase();
+    let is_reference = |at: usize| {
+        let mut all = aliases.iter().map(|it| tokens.text(*it)).chain(names.iter().copied());
+        !is(at - 1, TokenKind::Dot)
+            && !is(at + 1, TokenKind::Dot)
+            && !tokens.is_keyword(at - 1, "AS")
+            && all.any(|name| fold(name) == fold(tokens.text(at)))
+    };
+    if (1..last).chain(clauses.unwrap_or(tokens.len())..tokens.len()).any(is_reference) {
+        return None;
+    }
+    let edits = aliases.iter().zip(names).map(|(at, name)| (tokens[*at].span.range(), *name));
+    String::from_utf8(shardline_syntax::ddl::splice(select.as_bytes(), Vec::from_iter(edits))).ok()
 }
 
 /// The SELECT of a definition, without CHECK OPTION.

@@ -237,6 +237,8 @@ fn definitions_read_alike_in_every_session() {
     );
     assert!(definition::select(&kept).ends_with("from `d`.`t`"));
     let columns = "CREATE VIEW `v` (`b`) AS select 1 AS `a`";
-    assert_eq!(of_create(columns).unwrap(), "select * from (select 1 AS `a`) `view` (`b`)");
+    assert_eq!(of_create(columns).unwrap(), "select 1 AS `b`");
+    let ordered = of_create(&format!("{columns} order by `a`")).unwrap();
+    assert_eq!(ordered, "select * from (select 1 AS `a` order by `a`) `view` (`b`)");
     assert_eq!(of_create("CREATE TABLE t (a INT)"), None);
 }
