@@ -86,6 +86,15 @@ impl Catalog {
         self.function_keys(name).find_map(|key| self.functions_named(key).remove(database))
     }
 
+    /// Returns all functions, as (database, name, dependencies). A name may be in another case.
+    pub fn functions(&self) -> impl Iterator<Item = (String, &str, FunctionDependencies)> {
+        self.records.get(KIND).into_iter().flat_map(|all| all.keys()).flat_map(|name| {
+            self.functions_named(name)
+                .into_iter()
+                .map(|(database, uses)| (database, name.as_str(), uses))
+        })
+    }
+
     /// The keys of the records that a server takes for the same name.
     fn function_keys(&self, name: &str) -> impl Iterator<Item = &String> {
         let keys = self.records.get(KIND).into_iter().flat_map(|all| all.keys());

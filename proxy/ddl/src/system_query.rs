@@ -28,7 +28,7 @@ const CORRECTED: [&str; 14] = [
     "TABLES",
     "TRIGGERS",
 ];
-/// The tables that are replaced only to hide rows from an account.
+/// The tables that are replaced only to hide rows from an account, or for their SECURITY_TYPE.
 pub const FILTERED: [&str; 5] =
     ["CHECK_CONSTRAINTS", "PARAMETERS", "REFERENTIAL_CONSTRAINTS", "ROUTINES", "VIEWS"];
 /// Keywords that precede a table name.
@@ -105,7 +105,21 @@ impl<'a> Query<'a> {
             None => None,
         };
         let mut places: Vec<_> = (0..tokens.len()).filter_map(place).collect();
-        places.retain(|(_, table)| hides_rows || !FILTERED.contains(table));
+        let is_all = |index: usize| {
+            let before = index.checked_sub(1).and_then(|before| tokens.kind(before));
+            tokens.kind(index) == Some(TokenKind::Star)
+                && matches!(before, Some(TokenKind::Word | TokenKind::Comma | TokenKind::Dot))
+        };
+        let all_columns = (0..tokens.len()).any(is_all);
+        let is_security = |index: usize| {
+            tokens.identifier(index).is_some_and(|it| it.eq_ignore_ascii_case("SECURITY_TYPE"))
+        };
+        let reads_security = all_columns || (0..tokens.len()).any(is_security);
+        places.retain(|(_, table)| {
+            hides_rows
+                || !FILTERED.contains(table)
+                || (reads_security && ["ROUTINES", "VIEWS"].contains(table))
+        });
         let understood = |(name, _): &(Range<usize>, _)| {
             qualifies(&tokens, name.start) || is_read(&tokens, name.start)
         };
@@ -116,12 +130,6 @@ impl<'a> Query<'a> {
         if places.is_empty() || !places.iter().all(understood) {
             return None;
         }
-        let is_all = |index: usize| {
-            let before = index.checked_sub(1).and_then(|before| tokens.kind(before));
-            tokens.kind(index) == Some(TokenKind::Star)
-                && matches!(before, Some(TokenKind::Word | TokenKind::Comma | TokenKind::Dot))
-        };
-        let all_columns = (0..tokens.len()).any(is_all);
         Some(Self { sql, tokens, places, all_columns })
     }
 

@@ -17,13 +17,15 @@ const SCHEMA: &str = r#"
     SET sql_mode = 'ANSI_QUOTES,PIPES_AS_CONCAT,NO_BACKSLASH_ESCAPES', collation_connection = utf8mb4_bin
     CREATE DEFINER = owner TRIGGER "a note" BEFORE INSERT ON prices FOR EACH ROW SET NEW."note" = '👍\n' || ('a' = 'A') || NEW."id"
     CREATE DEFINER = owner FUNCTION joined("a" INT) RETURNS VARCHAR(20) DETERMINISTIC RETURN "a" || '👍\n' || ('a' = 'A')
+    CREATE DEFINER = owner FUNCTION listed(a INT) RETURNS ENUM('a\n', 'b''\') DETERMINISTIC RETURN a
     CREATE DEFINER = owner VIEW quoted AS SELECT "id", "id" || 'é\n' AS "a b" FROM prices
     SET time_zone = '-03:30'
-    CREATE DEFINER = owner EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2036-01-01 01:00:00' COMMENT 'é' DO DELETE FROM "journal"
+    CREATE DEFINER = owner EVENT nightly ON SCHEDULE EVERY 1 DAY STARTS '2036-01-01 01:00:00' COMMENT 'é''\n\' DO DELETE FROM "journal"
     SET NAMES latin1 COLLATE latin1_german1_ci, sql_mode = 'NO_UNSIGNED_SUBTRACTION', time_zone = '+08:00'
     CREATE DEFINER = owner FUNCTION legacy() RETURNS VARCHAR(60) DETERMINISTIC RETURN CONCAT(HEX('¤'), COLLATION('a'), CAST(0 AS UNSIGNED) - 1)
     CREATE DEFINER = owner PROCEDURE legacy() SELECT HEX('¤') AS a, COLLATION('a') AS b, CURRENT_USER() AS c
-    CREATE DEFINER = owner EVENT once ON SCHEDULE AT '2036-06-01 00:00:00' DISABLE DO DELETE FROM journal
+    CREATE DEFINER = owner EVENT once ON SCHEDULE AT '2036-06-01 00:00:00' DISABLE COMMENT '¤' DO DELETE FROM journal
+    CREATE DEFINER = owner FUNCTION legacy_listed(a INT) RETURNS SET('¤', 'b') CHARSET utf8mb4 DETERMINISTIC RETURN a
     SET NAMES utf8mb4, collation_connection = utf16_general_ci
     CREATE DEFINER = owner VIEW wide AS SELECT id FROM journal
     SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, sql_mode = ''
@@ -31,6 +33,7 @@ const SCHEMA: &str = r#"
     CREATE DEFINER = owner VIEW z_inner AS SELECT id, price, '👍' AS mark FROM prices WHERE id > 0
     CREATE DEFINER = owner EVENT marked ON SCHEDULE AT '2036-06-02 00:00:00' DISABLE DO SET @mark = '👍'
     CREATE DEFINER = owner VIEW checked AS SELECT id FROM journal WHERE id > 0 WITH CHECK OPTION
+    CREATE DEFINER = owner VIEW named (a, b) AS SELECT id, who FROM journal
     CREATE ALGORITHM = TEMPTABLE DEFINER = owner VIEW m_middle AS SELECT id, mark, joined(id) AS j FROM z_inner
     CREATE DEFINER = owner SQL SECURITY INVOKER VIEW a_outer AS SELECT * FROM m_middle
 "#;
@@ -68,7 +71,7 @@ pub(super) const REPAIR: [&str; 9] = [
 
 /// Queries that a shard's server answers as a proxy does.
 pub(super) const READS: [&str; 11] = [
-    "SELECT table_name, check_option FROM information_schema.views \
+    "SELECT table_name, check_option, IF(table_name = 'named', is_updatable, '') FROM information_schema.views \
      WHERE table_schema = 'hostile' AND table_name NOT LIKE 'stale%'",
     "SELECT table_name, table_type FROM information_schema.tables \
      WHERE table_schema = 'hostile' AND table_name NOT LIKE '\\_shardline%'",
@@ -85,7 +88,7 @@ pub(super) const READS: [&str; 11] = [
     "SELECT * FROM journal",
     "SELECT * FROM quoted",
     "SELECT * FROM a_outer",
-    "SELECT joined(1), legacy(), inherited('a')",
+    "SELECT joined(1), legacy(), inherited('a'), listed(1), listed(2), legacy_listed(3)",
 ];
 
 /// The statements that create everything.
@@ -120,6 +123,9 @@ pub(super) fn calls(round: usize, is_mariadb: bool) -> Vec<String> {
         format!("CALL strict_put({first}, 'too long')"),
         format!("CALL lax_put({first}, 'too long')"),
         "CALL legacy()".to_owned(),
+        "SELECT table_name, security_type FROM information_schema.views WHERE table_schema = 'hostile' AND table_name NOT LIKE 'stale%'".to_owned(),
+        "SELECT routine_name, routine_type, security_type FROM information_schema.routines WHERE routine_schema = 'hostile'".to_owned(),
+        format!("UPDATE named SET b = 'named' WHERE a = {first}"),
         "SELECT event_name, definer, time_zone, sql_mode, collation_connection, execute_at, starts, \
          status, on_completion, event_comment, event_definition FROM information_schema.events \
          WHERE event_schema = 'hostile'"

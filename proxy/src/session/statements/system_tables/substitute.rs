@@ -10,6 +10,7 @@ use shardline_model::details::ROW_ID;
 use shardline_model::reserved_names::INDEX_PREFIX;
 use shardline_model::{
     catalog::{Catalog, Table},
+    definer::Definer,
     global_index::GlobalIndex,
     privileges::Privileges,
     roles::EffectivePrivileges,
@@ -197,6 +198,19 @@ impl SubstituteTable<'_> {
                     plain,
                 )
             }
+            // On the shards, views and functions have SQL SECURITY INVOKER.
+            ("VIEWS", "SECURITY_TYPE") => {
+                let views = self.catalog.tables().filter(|it| runs_as_definer(it.definer.as_ref()));
+                let names = views.map(|it| [&*it.database, &*it.name]);
+                when("TABLE_SCHEMA, t.TABLE_NAME", names, "'DEFINER'", plain)
+            }
+            ("ROUTINES", "SECURITY_TYPE") => {
+                let mut functions = Vec::from_iter(self.catalog.functions());
+                functions.retain(|(.., it)| runs_as_definer(it.definer.as_ref()));
+                let names =
+                    functions.iter().map(|(database, name, _)| [&**database, &**name, "FUNCTION"]);
+                when("ROUTINE_SCHEMA, t.ROUTINE_NAME, t.ROUTINE_TYPE", names, "'DEFINER'", plain)
+            }
             ("TRIGGERS", "ACTION_STATEMENT") => {
                 let around = trigger::AROUND.iter().map(|text| hex(text));
                 around.fold(plain, |body, text| format!("REPLACE({body}, {text}, '')"))
@@ -204,6 +218,10 @@ impl SubstituteTable<'_> {
             _ => plain,
         }
     }
+}
+
+fn runs_as_definer(definer: Option<&Definer>) -> bool {
+    definer.and_then(Definer::runs_as).is_some()
 }
 
 /// The condition that row `t` names the role of the backend account, which is no client's.
@@ -238,13 +256,13 @@ fn of_session(column: &str, session: &SessionView) -> String {
 }
 
 /// Builds an expression that yields `value` for rows with one of these names, else `other`.
-fn when<'a>(
+fn when<const N: usize>(
     columns: &str,
-    names: impl Iterator<Item = [&'a String; 3]>,
+    names: impl Iterator<Item = [impl AsRef<str>; N]>,
     value: &str,
     other: String,
 ) -> String {
-    let names = names.map(|names| format!("({})", names.map(|name| hex(name)).join(", ")));
+    let names = names.map(|names| format!("({})", names.map(|name| hex(name.as_ref())).join(", ")));
     match names.collect::<Vec<_>>().join(", ") {
         none if none.is_empty() => other,
         names => format!("IF((t.{columns}) IN ({names}), {value}, {other})"),
