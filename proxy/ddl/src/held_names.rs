@@ -2,30 +2,40 @@
 //! towards yes, which only makes one of the two wait for the other.
 
 use crate::system_query;
-use shardline_model::{catalog::Catalog, function, schema::SchemaChange};
-use std::collections::BTreeSet;
+use shardline_model::{
+    catalog::{Catalog, Table},
+    function,
+    schema::SchemaChange,
+};
+use std::{collections::BTreeSet, sync::Arc};
 
-/// The tables of `information_schema` that list constraints or triggers. `SHOW TRIGGERS` has that word too.
-const LISTINGS: [&str; 10] = [
+/// The tables of `information_schema` that a swap changes. `SHOW TABLES` and `SHOW TRIGGERS` have such a word too.
+const LISTINGS: [&str; 14] = [
     "check_constraints",
+    "columns",
     "innodb_foreign",
     "innodb_foreign_cols",
     "innodb_sys_foreign",
     "innodb_sys_foreign_cols",
     "key_column_usage",
+    "partitions",
     "referential_constraints",
+    "statistics",
     "table_constraints",
     "table_constraints_extensions",
+    "tables",
     "triggers",
 ];
 
 /// The lower-case names through which a statement may reach a held table.
 #[derive(Debug, Default)]
 pub struct HeldNames {
-    /// Those of the tables, of all views and stored functions, and of the listings that a swap changes.
+    /// Those of the tables, and of all views and stored functions.
     read: BTreeSet<String>,
     /// Those of tables whose triggers or foreign keys use other tables.
     written: BTreeSet<String>,
+    /// Whether a swap holds tables.
+    has_swap: bool,
 }
 
 fn is_word(character: char) -> bool {
@@ -53,9 +63,7 @@ impl HeldNames {
         names.written.extend(parents);
         let functions = catalog.records.get(function::KIND).into_iter().flat_map(|it| it.keys());
         names.read.extend(functions.map(|name| function::fold_name(name)));
-        if catalog.detaching().is_some() {
-            names.read.extend(LISTINGS.into_iter().chain(["trigger"]).map(str::to_owned));
-        }
+        names.has_swap = catalog.holding_swaps().next().is_some();
         Some(names)
     }
 
@@ -64,27 +72,32 @@ impl HeldNames {
         let text = Words::of(sql);
         let writes = text.has_any(&["insert", "update", "delete", "replace", "load"]);
         text.has_any(&["call", "execute", "handler"])
+            || (self.has_swap && text.may_list_definitions())
             || self.read.iter().any(|name| text.may_name(name))
             || (writes && self.written.iter().any(|name| text.may_name(name)))
     }
 }
 
-/// Returns the swaps during which a statement would show a definition without its constraints or triggers.
+/// Returns the swaps during which a statement could miss a table, or show one without its constraints or triggers.
 pub fn swaps_shown_by<'c>(
     catalog: &'c Catalog,
     sql: &[u8],
-    database: Option<&str>,
+    current: Option<&str>,
 ) -> Vec<&'c SchemaChange> {
     let text = Words::of(sql);
-    let is_show = text.has_any(&["show"]);
-    let lists = (is_show || system_query::is_mentioned(sql, database)) && text.has_any(&LISTINGS);
-    let shows = |swap: &SchemaChange| {
-        let mut tables = swap.tables.iter().filter_map(|id| catalog.table_by_id(*id));
-        text.has_any(&["trigger"]) || tables.any(|it| text.may_name(&it.name.to_lowercase()))
+    let (is_show, is_query) = (text.has_any(&["show"]), system_query::is_mentioned(sql, current));
+    let is_named = |name: &str| text.may_name(&name.to_lowercase());
+    let is_of_all =
+        is_query && !catalog.databases.keys().any(|it| text.has_any(&[&it.to_lowercase()]));
+    let lists = (is_show || is_query) && text.may_list_definitions();
+    let shows = |table: &Arc<Table>| {
+        let is_listed = is_of_all || current == Some(&table.database) || is_named(&table.database);
+        (lists && is_listed) || (is_show && is_named(&table.name))
     };
-    let is_show_create = is_show && text.has_any(&["create"]);
-    let swaps = catalog.schema_changes.values().map(|it| &**it).filter(|it| it.is_detaching());
-    swaps.filter(|it| lists || (is_show_create && shows(it))).collect()
+    let is_shown = |swap: &&SchemaChange| {
+        swap.tables.iter().filter_map(|id| catalog.table_by_id(*id)).any(shows)
+    };
+    catalog.holding_swaps().filter(is_shown).collect()
 }
 
 /// The lower-case words of a statement, also those in its strings and comments.
@@ -111,6 +124,14 @@ impl Words {
         words.iter().any(|word| self.all.contains(*word))
     }
 
+    /// Whether it may show the definitions of tables that it does not name.
+    fn may_list_definitions(&self) -> bool {
+        let shows =
+            self.has_any(&["trigger"]) || (self.has_any(&["table"]) && self.has_any(&["status"]));
+        (self.has_any(&["show", "select"]) && self.has_any(&LISTINGS))
+            || (self.has_any(&["show"]) && shows)
+    }
+
     fn may_name(&self, name: &str) -> bool {
         match name.chars().all(is_word) {
             true => self.all.contains(name),
@@ -126,14 +147,20 @@ mod tests {
 
     #[test]
     fn only_statements_that_name_something_held_are_waited_for() {
-        let names =
-            HeldNames { read: ["t".to_owned()].into(), written: ["child".to_owned()].into() };
+        let names = HeldNames {
+            read: ["t".to_owned()].into(),
+            written: ["child".to_owned()].into(),
+            has_swap: true,
+        };
         for (sql, is_used) in [
             ("SELECT SLEEP(9) FROM other JOIN child", false),
             ("UPDATE other SET tt = 1", false),
             ("select * from d.`T`", true),
             ("DELETE FROM child", true),
             ("CALL p()", true),
+            ("SHOW FULL TABLES", true),
+            ("LOCK TABLES other READ", false),
+            ("SHOW GLOBAL STATUS", false),
         ] {
             assert_eq!(names.are_used_by(sql.as_bytes()), is_used, "{sql}");
         }

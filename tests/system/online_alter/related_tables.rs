@@ -250,6 +250,7 @@ mod slow {
         tokio::try_join!(
             swap,
             read("SHOW CREATE TABLE d.c", "FOREIGN KEY"),
+            read("SHOW TABLES FROM d", "cp"),
             read("SHOW TRIGGERS FROM d", "NEW.n = 7"),
             read("SHOW CREATE TRIGGER d.g", "NEW.n = 7"),
             read("SELECT delete_rule FROM information_schema.referential_constraints WHERE constraint_schema = 'd'", "CASCADE"),

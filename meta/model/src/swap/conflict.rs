@@ -105,6 +105,11 @@ impl Catalog {
         })
     }
 
+    /// Returns the swaps that hold statements.
+    pub fn holding_swaps(&self) -> impl Iterator<Item = &SchemaChange> {
+        self.schema_changes.values().map(AsRef::as_ref).filter(|it| it.holds() && it.is_swap())
+    }
+
     /// Returns a swap that [`SchemaChange::is_detaching`].
     pub fn detaching(&self) -> Option<&Arc<SchemaChange>> {
         self.schema_changes.values().find(|it| it.is_detaching())

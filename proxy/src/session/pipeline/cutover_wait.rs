@@ -172,7 +172,7 @@ impl Session {
         if holds.is_empty() { Ok(()) } else { Err(PlanObstacle::Held(holds)) }
     }
 
-    /// Holds a statement that shows constraints or triggers while a swap may have dropped them.
+    /// Holds a statement that shows definitions while a swap may have taken them apart.
     #[cold]
     pub(super) fn check_swaps(&self, sql: &[u8], catalog: &Catalog) -> Result<(), PlanObstacle> {
         let swaps = swaps_shown_by(catalog, sql, self.exec.state.database());

@@ -335,7 +335,7 @@ impl Session {
             return Err(PlanObstacle::Rewrite(Rewrite::SetVariables, error));
         }
 
-        if catalog.detaching().is_some() {
+        if catalog.holding_swaps().next().is_some() {
             self.check_swaps(statement.sql, catalog)?;
         }
 
