@@ -144,6 +144,17 @@ async fn crossing_transfers_end_with_one_deadlock() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn writes_of_a_global_index_column_end_with_one_deadlock() -> Result<()> {
+    let bank = Bank::start(2).await?;
+    let mut client = bank.cluster.connect(0).await?;
+    run::run(&mut client, &["CREATE INDEX by_value ON bank.account (v) GLOBAL"]).await?;
+    let clients = vec![(client, 0, 1), (bank.cluster.connect(1).await?, 1, 0)];
+    assert_eq!(bank.ring(clients).await?.0.len(), 1);
+    assert_eq!(bank.total().await?, (100 * ACCOUNTS).to_string());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn crossing_transfers_end_on_mysql_too() -> Result<()> {
     let programs = mysql_programs()?;
     let options = vec!["--performance-schema=ON".to_owned()];

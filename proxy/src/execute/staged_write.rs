@@ -30,7 +30,7 @@ use shardline_backend::{
 };
 use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, StagedWrite};
-use shardline_txn_driver::control::DUPLICATE;
+use shardline_txn_driver::{control::DUPLICATE, open::BackendThread};
 use shardline_wire::{
     Capabilities,
     relay::{EndKind, ResponseSummary},
@@ -275,9 +275,19 @@ impl Executor {
         let asked = async {
             let entry = self.send_batched(&mut connection, Access::READ, None, sql).await?;
             self.read_entry(&mut connection, entry).await?;
-            Ok::<_, BackendFailure>(connection.read_rows(limits).await?)
+            Ok::<_, BackendFailure>(())
         };
-        match asked.await {
+        let asked = match asked.await {
+            Ok(()) => {
+                // It may wait for a row lock, until a kill or the deadlock detector ends that.
+                let place = BackendThread { shard, thread: connection.thread_id() };
+                let watched = self.working(&[place], connection.read_rows(limits)).await;
+                let (read, _) = watched.inspect_err(|_| connection.poison())?;
+                read.map_err(BackendFailure::from)
+            }
+            Err(failure) => Err(failure),
+        };
+        match asked {
             Ok(result) => {
                 self.leave(connection, Access::READ, false).await?;
                 self.count_rows(result.rows.len() as u64);
