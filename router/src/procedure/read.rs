@@ -235,7 +235,7 @@ impl<'t, 'a> ProcedureParser<'t, 'a> {
         }
         loop {
             if self.cursor.accept("COMMENT") {
-                self.cursor.string();
+                self.cursor.accept_kind(TokenKind::String);
             } else if !self.cursor.accept_any(&[
                 "LANGUAGE SQL",
                 "NOT DETERMINISTIC",
