@@ -127,9 +127,10 @@ impl Link {
         let has_other_version = self.has_other_version();
         let comparable = |all: Programs| {
             let all = all.into_iter().map(|mut it| {
-                // Versions differ in their SQL modes, and in how they print views.
+                // Versions differ in their SQL modes, and in how they print views and types.
                 if has_other_version {
                     it.sql_mode.clear();
+                    it.header.retain(|_| it.kind != "function");
                     it.body.retain(|_| it.kind != "view");
                 }
                 it

@@ -89,7 +89,14 @@ mod slow {
         sql::run(&mut cluster.connect().await?, &setup).await?;
         let add = ["shard", "add", "s3", "--local"];
 
-        for (damage, object) in [("DELETE FROM d.b LIMIT 1", "d.b"), ("DROP FUNCTION d.f", "d.f")] {
+        for (damage, object) in [
+            ("DELETE FROM d.b LIMIT 1", "d.b"),
+            ("DROP FUNCTION d.f", "d.f"),
+            (
+                "DROP FUNCTION d.f; CREATE FUNCTION d.f() RETURNS TINYINT DETERMINISTIC RETURN 1",
+                "d.f",
+            ),
+        ] {
             sql::run(&mut cluster.connect_shard("s1").await?, &[damage]).await?;
             let refusal = ends_with(&cluster, 5, &add).await?;
             ensure!(refusal.contains(&format!("the shards differ in {object}")), "{refusal}");

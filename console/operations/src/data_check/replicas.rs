@@ -25,7 +25,7 @@ const LAG_MAX_S: u32 = 60;
 /// A hot row can change and change back between two reads, so a difference must recur this often.
 pub(super) const CONFIRMATIONS: usize = 8;
 /// Each query lists the name and a hash of the objects in `{database}`. An event's status is omitted,
-/// because replicas disable events.
+/// because replicas disable events, and so is a routine's comment, which replication may garble.
 const OBJECTS: [&str; 5] = [
     "SELECT 'the default collation', default_collation_name \
      FROM information_schema.schemata WHERE schema_name = {database}",
@@ -34,7 +34,7 @@ const OBJECTS: [&str; 5] = [
     "SELECT CONCAT('trigger ', trigger_name), SHA2(CONCAT(action_order, sql_mode, action_statement), 256) \
      FROM information_schema.triggers WHERE event_object_schema = {database}",
     "SELECT CONCAT('routine ', routine_name), SHA2(CONCAT(sql_mode, routine_definition), 256), \
-     is_deterministic, sql_data_access, security_type, SHA2(routine_comment, 256) \
+     is_deterministic, sql_data_access, security_type, SHA2(dtd_identifier, 256) \
      FROM information_schema.routines WHERE routine_schema = {database}",
     "SELECT CONCAT('event ', event_name), SHA2(CONCAT(sql_mode, event_definition), 256) \
      FROM information_schema.events WHERE event_schema = {database}",

@@ -15,8 +15,9 @@ pub struct Program {
     pub name: String,
     /// The table of a trigger; otherwise empty.
     pub table: String,
-    /// For a trigger, its timing, its event and its position among those with the same.
-    pub order: String,
+    /// For a trigger, its timing, its event and its position among those with the same. For a function,
+    /// its return type.
+    pub header: String,
     /// Its body. Versions print that of a view differently.
     pub body: String,
     /// Its SQL mode; empty for a view.
@@ -43,7 +44,7 @@ pub async fn read<Q: Query>(server: &mut Q, database: &str) -> Result<Programs, 
         (
             "routines",
             "routine_schema",
-            "routine_type, routine_name, '', '', routine_definition, sql_mode",
+            "routine_type, routine_name, '', dtd_identifier, routine_definition, sql_mode",
         ),
         ("views", "table_schema", "'view', table_name, '', '', view_definition, ''"),
     ] {
@@ -52,13 +53,13 @@ pub async fn read<Q: Query>(server: &mut Q, database: &str) -> Result<Programs, 
              AND (@@lower_case_table_names OR CAST({schema} AS BINARY) = {name})"
         );
         for row in server.query(sql.as_bytes()).await? {
-            let [kind, name, table, order, body, sql_mode] =
+            let [kind, name, table, header, body, sql_mode] =
                 [0, 1, 2, 3, 4, 5].map(|at| text(&row, at).unwrap_or_default());
             programs.insert(Program {
                 kind: kind.to_lowercase(),
                 name,
                 table,
-                order,
+                header,
                 body,
                 sql_mode,
             });
@@ -100,7 +101,7 @@ mod tests {
             kind: kind.into(),
             name: name.into(),
             table: table.into(),
-            order: String::new(),
+            header: String::new(),
             body: body.into(),
             sql_mode: String::new(),
         }));

@@ -55,7 +55,7 @@ fn matches_catalog(catalog: &Catalog, object: &DefinitionEntry) -> Option<bool> 
 /// Returns the first of the `present` triggers that fires after this one. `all` has their order.
 fn next_trigger<'p>(name: &str, all: &'p Programs, present: &[&str]) -> Option<&'p str> {
     let triggers = all.iter().filter(|it| it.kind == "trigger").filter_map(|it| {
-        let (event, position) = it.order.rsplit_once(' ')?;
+        let (event, position) = it.header.rsplit_once(' ')?;
         Some(((&it.table, event), position.parse::<u32>().ok()?, it.name.as_str()))
     });
     let (event, position, _) = triggers.clone().find(|it| it.2 == name)?;
