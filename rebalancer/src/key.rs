@@ -39,6 +39,8 @@ pub(crate) fn canonical_part(key_type: &KeyType, stored: &[u8]) -> Option<KeyPar
     }
     let text = std::str::from_utf8(stored).ok()?;
     let literal = match key_type {
+        // No literal is routed to this YEAR, which is outside the type's range.
+        KeyType::Integer { .. } if text == "0000" => return Some(KeyPart::Integer(0)),
         KeyType::Integer { .. } | KeyType::Enum(..) => Literal::Integer(text.parse().ok()?),
         KeyType::Decimal { .. } => Literal::Decimal(Cow::Borrowed(text)),
         // A TEXT column can hold more characters than its key type guarantees.
@@ -72,6 +74,11 @@ pub(crate) fn selected_bytes(value: &Value) -> Option<Cow<'_, [u8]>> {
         Value::Double(number) => text(number.to_string()),
         Value::Null | Value::Json(_) => None,
     }
+}
+
+/// Prints 64 bits as a signed number.
+pub(crate) fn signed(bits: u64) -> Cow<'static, [u8]> {
+    Cow::Owned(bits.cast_signed().to_string().into_bytes())
 }
 
 /// Whether equal values of the type always have equal bytes, so that bytes identify a row.

@@ -67,6 +67,8 @@ pub(crate) struct Table {
     guard_columns: KeyColumns,
     /// The primary key, and an SQL condition that matches exactly the moving rows.
     pub(crate) rows: KeyedTable,
+    /// Whether the server takes a BIT(64) for a signed number, as MariaDB does.
+    has_signed_bits: bool,
     /// Whether it has a trigger, even one that fires only for client statements.
     pub(crate) has_triggers: bool,
     /// Whether a key has `WITHOUT OVERLAPS`, which allows no REPLACE.
@@ -104,8 +106,13 @@ impl Table {
             zoned = Some(schema).filter(depends_on_time_zone);
         }
         let table = Table::of(number, definition, unique_keys(&rows), spec);
-        let mut table =
-            Self { has_triggers, zoned, ..table.ok_or_else(|| missing_column(side, spec))? };
+        let has_signed_bits = session.family() == shardline_binlog::Family::Mariadb;
+        let mut table = Self {
+            has_signed_bits,
+            has_triggers,
+            zoned,
+            ..table.ok_or_else(|| missing_column(side, spec))?
+        };
         // Such a key ends with the two columns of its period.
         if table.unique_keys.iter().any(|key| key.len() > 2) {
             let shown = session.one(WHAT, &format!("SHOW CREATE TABLE {}", table.sql_name)).await?;
@@ -172,6 +179,7 @@ impl Table {
             guarded,
             guards,
             guard_keys,
+            has_signed_bits: false,
             has_triggers: false,
             has_period_key: false,
             codecs: definition.columns.iter().map(|it| ColumnCodec::of(&it.kind)).collect(),
@@ -301,8 +309,13 @@ impl Table {
         values: &[Value],
         weighed: &CanonicalValues,
     ) -> Result<Key, MoveError> {
-        let stored: Vec<_> =
-            self.shard_key.iter().map(|place| key::selected_bytes(&values[*place])).collect();
+        // A row's place follows from the number that its server computes.
+        let stored = self.shard_key.iter().map(|place| match &values[*place] {
+            Value::Bit(number) if self.has_signed_bits => Some(key::signed(*number)),
+            Value::Set(number) => Some(key::signed(*number)),
+            value => key::selected_bytes(value),
+        });
+        let stored = Vec::from_iter(stored);
         self.shard_key_of(stored.iter().map(|value| value.as_deref()), weighed)
     }
 

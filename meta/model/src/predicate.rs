@@ -195,9 +195,16 @@ fn text_expression(key_type: &KeyType, column: &str) -> String {
             format!("{column} + 0")
         }
         KeyType::Timestamp(_) => format!("IFNULL(FLOOR(UNIX_TIMESTAMP({column})), 0)"),
-        KeyType::Numeric(..) => format!(
-            "CAST(FLOOR(GREATEST(LEAST({column} * 1e0, {WHOLE_MAX}), -{WHOLE_MAX})) AS SIGNED)"
-        ),
+        KeyType::Numeric(_, declared) => {
+            // MariaDB takes the column for signed, but not a constant that its optimizer puts in its place.
+            let number = match declared.as_str() {
+                "bit(64)" => format!(
+                    "IF(VERSION() LIKE '%MariaDB%', CAST({column} AS SIGNED), {column} * 1e0)"
+                ),
+                _ => format!("{column} * 1e0"),
+            };
+            format!("CAST(FLOOR(GREATEST(LEAST({number}, {WHOLE_MAX}), -{WHOLE_MAX})) AS SIGNED)")
+        }
         KeyType::Text { collation, .. } => match collation {
             KeyCollation::Bin => format!("RTRIM({column})"),
             KeyCollation::NopadBin => column.to_owned(),

@@ -193,7 +193,7 @@ impl TableInfo {
                 column.collation.as_deref().unwrap_or_default(),
             ) {
                 // Routes and triggers need the names of members, and their numbers follow from those.
-                Some(ColumnCodec::Ordinal | ColumnCodec::Json) | None => name,
+                Some(ColumnCodec::Ordinal | ColumnCodec::Set | ColumnCodec::Json) | None => name,
                 Some(codec) => codec.select(&name),
             }
         };

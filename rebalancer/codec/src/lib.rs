@@ -13,5 +13,5 @@ pub use shardline_binlog::{
     undo::{Generated, UtcOffset},
 };
 pub use shardline_value::{
-    ColumnCodec, SESSION, is_ascii, is_utf8, push_hex, push_json, push_quoted,
+    ColumnCodec, SESSION, is_ascii, is_utf8, push_hex, push_json, push_quoted, set_equals,
 };

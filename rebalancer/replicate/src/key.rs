@@ -3,7 +3,7 @@
 
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_binlog::literal;
-use shardline_codec::{ColumnCodec, Row};
+use shardline_codec::{ColumnCodec, Row, set_equals};
 use shardline_model::sql::quote_identifier;
 
 /// The literals of a row's key columns.
@@ -70,30 +70,23 @@ impl KeyColumns {
 
     /// The condition that the first columns have these values.
     pub fn equal(&self, key: &[String]) -> String {
-        let parts = self.quoted().zip(key).enumerate().map(|(at, (name, value))| {
-            match self.signed(at, value) {
-                Some(signed) => format!("({name} = {value} OR {name} = {signed})"),
-                None => format!("{name} {} {value}", if value == "NULL" { "IS" } else { "=" }),
-            }
-        });
+        let parts =
+            self.quoted().zip(key).enumerate().map(|(at, (name, value))| match self.codecs[at] {
+                _ if value == "NULL" => format!("{name} IS NULL"),
+                ColumnCodec::Set => set_equals(&name, value),
+                _ => format!("{name} = {value}"),
+            });
         parts.collect::<Vec<_>>().join(" AND ")
     }
 
     /// The condition for the rows with one of these keys, of which there is at least one.
     pub fn any_of<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) -> String {
-        if self.names.len() == 1 && self.codecs[0] != ColumnCodec::Ordinal {
+        if self.names.len() == 1 && !self.codecs[0].is_numbered() {
             let values: Vec<&str> = keys.into_iter().map(|key| key[0].as_str()).collect();
             return format!("{} IN ({})", self.order(), values.join(", "));
         }
         let each: Vec<_> = keys.into_iter().map(|key| format!("({})", self.equal(key))).collect();
         format!("({})", each.join(" OR "))
-    }
-
-    /// Servers compare a SET with its 64th member as a negative number.
-    fn signed(&self, at: usize, value: &str) -> Option<i64> {
-        let number =
-            (self.codecs[at] == ColumnCodec::Ordinal).then(|| value.parse::<u64>())?.ok()?;
-        Some(number as i64).filter(|it| *it < 0)
     }
 
     /// The position, quoted name and character set of each column that has a collation.
@@ -121,6 +114,11 @@ impl KeyColumns {
         let cases = self.quoted().zip(key).enumerate().map(|(at, (name, value))| {
             let operator = if at + 1 == key.len() { last_operator } else { operator };
             let and = if at == 0 { "" } else { " AND " };
+            let name = if self.codecs[at] == ColumnCodec::Set {
+                self.codecs[at].select(&name)
+            } else {
+                name
+            };
             format!("{}{and}{name} {operator} {value}", self.equal(&key[..at]))
         });
         format!("({})", cases.collect::<Vec<_>>().join(" OR "))

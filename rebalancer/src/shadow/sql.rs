@@ -6,7 +6,7 @@ use super::{
 };
 use crate::table::Table;
 use shardline_binlog::literal::quote_identifier as quoted;
-use shardline_codec::ColumnCodec;
+use shardline_codec::{ColumnCodec, set_equals};
 use shardline_model::shadow::{IdentityColumn, RowMapping};
 use shardline_replicate::key::KEYS_MAX;
 
@@ -148,13 +148,22 @@ impl CopySql {
     }
 
     fn copies_of(&self, keys: &[RowKey]) -> String {
-        if let [IdentityColumn { target, collation: None, .. }] = self.mapping.identity.as_slice() {
+        let is_set = |at: usize| {
+            self.conversion.identity.get(at).is_some_and(|it| it.target.codec == ColumnCodec::Set)
+        };
+        if let [IdentityColumn { target, collation: None, .. }] = self.mapping.identity.as_slice()
+            && !is_set(0)
+        {
             return format!("{} IN ({})", quoted(target), list(keys.iter().flatten().cloned()));
         }
         let row = |key: &RowKey| {
-            let parts = self.mapping.identity.iter().zip(key);
             let parts =
-                parts.map(|(column, value)| is_copy(column, &quoted(&column.target), value));
+                self.mapping.identity.iter().zip(key).enumerate().map(|(at, (column, value))| {
+                    match is_set(at) && column.collation.is_none() {
+                        true => set_equals(&quoted(&column.target), value),
+                        false => is_copy(column, &quoted(&column.target), value),
+                    }
+                });
             format!("({})", parts.collect::<Vec<_>>().join(" AND "))
         };
         keys.iter().map(row).collect::<Vec<_>>().join(" OR ")

@@ -23,8 +23,10 @@ pub enum ColumnCodec {
     Float,
     /// `DOUBLE`.
     Double,
-    /// `BIT`, `ENUM` or `SET`, as its number.
+    /// `BIT` or `ENUM`, as its number.
     Ordinal,
+    /// `SET`, as its unsigned number. Servers sort it so, but compare it as a signed one or as a `DOUBLE`.
+    Set,
     /// A date, time, year, UUID or IP address, as the server prints it.
     Printed,
     /// `TIMESTAMP`, which a server prints in the session's time zone.
@@ -36,13 +38,19 @@ pub enum ColumnCodec {
 }
 
 impl ColumnCodec {
+    /// Whether a value is carried as its number, instead of its text or bits.
+    pub fn is_numbered(&self) -> bool {
+        matches!(self, Self::Ordinal | Self::Set)
+    }
+
     /// The codec of a parsed type.
     pub fn of(kind: &SqlType) -> Self {
         match kind {
             SqlType::Int { .. } | SqlType::Decimal => Self::Number,
             SqlType::Float => Self::Float,
             SqlType::Double => Self::Double,
-            SqlType::Bit | SqlType::Enum | SqlType::Set => Self::Ordinal,
+            SqlType::Bit | SqlType::Enum => Self::Ordinal,
+            SqlType::Set => Self::Set,
             SqlType::Year
             | SqlType::Date
             | SqlType::Time { .. }
@@ -73,7 +81,7 @@ impl ColumnCodec {
             Self::Float => shardline_model::sql::select_float(column),
             // A server rounds a column when it prints it, but not a product.
             Self::Double => format!("{column} * 1e0"),
-            Self::Ordinal => format!("CAST({column} AS UNSIGNED)"),
+            Self::Ordinal | Self::Set => format!("CAST({column} AS UNSIGNED)"),
             // CAST would return NULL for a value above max_allowed_packet.
             Self::String(charset) if charset != "binary" && !is_utf8(charset) => {
                 format!("CONVERT({column} USING binary)")
@@ -91,7 +99,7 @@ impl ColumnCodec {
     /// text, it would lose an empty member, or one that equals another. The error value of an `ENUM`
     /// then needs a non-strict mode.
     pub fn copy(&self, column: &str) -> String {
-        if *self == Self::Ordinal { self.select(column) } else { column.to_owned() }
+        if self.is_numbered() { self.select(column) } else { column.to_owned() }
     }
 
     /// Checks a selected value that will not be written at once, which would fail.
@@ -113,7 +121,7 @@ impl ColumnCodec {
     pub fn push_literal(&self, out: &mut Vec<u8>, value: Option<&[u8]>) {
         let Some(value) = value else { return out.extend_from_slice(b"NULL") };
         match self {
-            Self::Number | Self::Ordinal => out.extend_from_slice(value),
+            Self::Number | Self::Ordinal | Self::Set => out.extend_from_slice(value),
             Self::Float | Self::Double => {
                 out.extend_from_slice(value);
                 if !value.contains(&b'e') {
@@ -192,6 +200,17 @@ pub fn push_quoted(out: &mut Vec<u8>, mut text: &[u8]) {
     }
     out.extend_from_slice(text);
     out.push(b'\'');
+}
+
+/// The condition that a SET column has the value with this number. It can use an index.
+pub fn set_equals(column: &str, value: &str) -> String {
+    match value.parse::<u64>() {
+        Ok(number) if number >> f64::MANTISSA_DIGITS > 0 => format!(
+            "(({column} = {number} OR {column} = {}) AND CAST({column} AS UNSIGNED) = {number})",
+            number.cast_signed()
+        ),
+        Ok(_) | Err(_) => format!("{column} = {value}"),
+    }
 }
 
 #[cfg(test)]

@@ -33,9 +33,10 @@ impl ColumnCodec {
         let is_numeric = |byte: &u8| byte.is_ascii_digit() || b"+-.e".contains(byte);
         self.check(value)?;
         match (self, value) {
-            (Self::Number | Self::Ordinal | Self::Float | Self::Double, Some(number))
-                if number.is_empty() || !number.iter().all(is_numeric) =>
-            {
+            (
+                Self::Number | Self::Ordinal | Self::Set | Self::Float | Self::Double,
+                Some(number),
+            ) if number.is_empty() || !number.iter().all(is_numeric) => {
                 return Err(INVALID);
             }
             (Self::String(charset), Some(text))
@@ -77,7 +78,7 @@ impl ColumnCodec {
 
     /// Whether LOAD DATA can store its values exactly.
     pub fn fits_field(&self) -> bool {
-        !matches!(self, Self::Ordinal | Self::Json)
+        !matches!(self, Self::Ordinal | Self::Set | Self::Json)
     }
 
     /// Appends a fetched value as a field of a tab-separated, newline-terminated LOAD DATA file.

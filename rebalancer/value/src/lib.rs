@@ -5,5 +5,7 @@ mod codec;
 mod fetched;
 mod json;
 
-pub use codec::{ColumnCodec, NOT_ASCII, SESSION, is_ascii, is_utf8, push_hex, push_quoted};
+pub use codec::{
+    ColumnCodec, NOT_ASCII, SESSION, is_ascii, is_utf8, push_hex, push_quoted, set_equals,
+};
 pub use json::push_json;

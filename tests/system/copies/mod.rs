@@ -22,3 +22,4 @@ mod resumed_restore;
 mod statements;
 mod typed_values;
 mod virtual_indexes;
+mod wide_keys;

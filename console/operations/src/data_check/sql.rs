@@ -2,6 +2,7 @@
 //! and no encoder of the write path or of a copy takes part. No I/O.
 
 use super::plan::Comparison;
+use shardline_codec::set_equals;
 use shardline_model::{
     catalog::Column,
     id::ShardId,
@@ -124,7 +125,10 @@ pub(super) fn list(values: &[Value], expression: impl Fn(&Value) -> String) -> S
 
 /// The condition that the leading `values` equal `literals`.
 pub(super) fn equal(values: &[Value], literals: &[String]) -> String {
-    let terms = values.iter().zip(literals).map(|(it, literal)| format!("{}<=>{literal}", it.sql));
+    let terms = values.iter().zip(literals).map(|(it, literal)| match it.kind {
+        ValueKind::Member if literal != "NULL" => set_equals(&it.sql, literal),
+        _ => format!("{}<=>{literal}", it.sql),
+    });
     terms.collect::<Vec<_>>().join(" AND ")
 }
 
@@ -163,7 +167,10 @@ impl Comparison {
     /// Selects the page of source rows after the key `last`, or the first page if that is empty.
     pub(super) fn select_page(&self, last: &[String]) -> String {
         // The servers use no index for a comparison of rows.
-        let after = self.key.iter().zip(last).rfold(None, |rest, (Value { sql, .. }, literal)| {
+        let after = self.key.iter().zip(last).rfold(None, |rest, (value, literal)| {
+            // A server sorts a SET by its unsigned number, but compares another.
+            let sql =
+                if value.kind == ValueKind::Member { value.exact() } else { value.sql.clone() };
             let tie = rest.map(|rest| format!(" OR {sql}={literal} AND ({rest})"));
             Some(format!("{sql}>{literal}{}", tie.unwrap_or_default()))
         });

@@ -20,7 +20,7 @@ use shardline_model::{
     id::{Epoch, ShardId},
     sql::quote_identifier,
 };
-use shardline_router::plan::{ColumnCodec, Compute, Fetch, FetchColumn};
+use shardline_router::plan::{Compute, Fetch, FetchColumn};
 use std::{
     mem,
     time::{Duration, Instant},
@@ -356,7 +356,7 @@ impl ComputeConnection {
 /// Whether every value of these columns can be stored in strict SQL mode. An ENUM may hold the
 /// error value (index 0), which only non-strict modes store.
 pub(crate) fn takes_strictly(columns: &[FetchColumn]) -> bool {
-    columns.iter().all(|column| column.codec != ColumnCodec::Ordinal)
+    columns.iter().all(|column| !column.codec.is_numbered())
 }
 
 /// Returns the LOAD DATA statement for a table.

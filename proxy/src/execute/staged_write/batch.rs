@@ -1,7 +1,7 @@
 //! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
 use crate::{cluster::schema::full_name, error::SqlError};
-use shardline_codec::push_hex;
+use shardline_codec::{push_hex, set_equals};
 use shardline_model::sql::{FLOAT_NEGATIVE_ZERO, quote_identifier};
 use shardline_router::plan::{ColumnCodec, ExactMatch, FetchColumn, KeyColumn, RowDelta};
 
@@ -102,7 +102,9 @@ impl Batch {
                 let name = quote_identifier(&column.name);
                 match column.codec {
                     // As text, a member could become an earlier one that equals it.
-                    ColumnCodec::Ordinal => format!("{name}=CAST(VALUES({name}) AS UNSIGNED)"),
+                    ColumnCodec::Ordinal | ColumnCodec::Set => {
+                        format!("{name}=CAST(VALUES({name}) AS UNSIGNED)")
+                    }
                     _ => format!("{name}=VALUES({name})"),
                 }
             });
@@ -126,9 +128,16 @@ pub(super) fn condition(
     let mut separator = "(";
     for key in keys {
         let name = quote_identifier(&key.column.name);
-        sql.extend_from_slice(format!("{separator}{name}=").as_bytes());
+        sql.extend_from_slice(separator.as_bytes());
         separator = " AND ";
-        compared(key, next(values)?, sql)?;
+        if key.column.codec == ColumnCodec::Set {
+            let mut number = Vec::new();
+            compared(key, next(values)?, &mut number)?;
+            sql.extend_from_slice(set_equals(&name, &String::from_utf8_lossy(&number)).as_bytes());
+        } else {
+            sql.extend_from_slice(format!("{name}=").as_bytes());
+            compared(key, next(values)?, sql)?;
+        }
     }
     sql.push(b')');
     Ok(())
