@@ -4,12 +4,14 @@
 //!   upgrade. The proxy decides for all, or it would not check the privileges for what they run.
 //! - A server stores and logs views and programs without those comments, so `RETURN/*!99999 x*/5`
 //!   becomes `RETURN5`. MySQL also ends them at a NUL. Either would break replicas and recoveries.
+//! - MariaDB accepts a schema before a built-in function, which would then pass for a stored one.
 
 use crate::{
     clause,
     cursor::Cursor,
     lexer::{Comment, CommentKind, Lexer, SqlMode, TokenKind, Tokens, raw_string::RawString},
     plan::{Refusal, Rewrite},
+    planner::functions,
     session::routine::defined_object,
 };
 use std::ops::Range;
@@ -19,7 +21,7 @@ pub(crate) fn check(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     if !edits(tokens).is_empty() {
         return Err(Refusal::unless(
             Rewrite::Normalize,
-            "the statement has an executable comment or a NUL byte",
+            "the statement has an executable comment, a NUL byte or a schema before a built-in function",
             "remove it",
         ));
     }
@@ -48,7 +50,7 @@ pub(crate) fn check(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns an equivalent statement without such comments and NULs.
+/// Returns an equivalent statement without such comments, NULs and schemas.
 ///
 /// # Errors
 /// The text cannot be tokenized.
@@ -100,8 +102,28 @@ fn edits(tokens: &Tokens<'_>) -> Vec<(Range<usize>, Option<&'static str>)> {
             is_escaped = !is_escaped && tokens.sql[at] == b'\\';
         }
     }
+    if tokens.mode.is_mariadb() && !is_stored {
+        edits.extend((3..tokens.len()).filter_map(|at| Some((needless_schema(tokens, at)?, None))));
+    }
     edits.sort_by_key(|(range, _)| range.start);
     edits
+}
+
+/// Returns the schema and dot before the call whose parenthesis is at `open`, if the proxy must
+/// recognize that function. It is the same in every schema.
+fn needless_schema(tokens: &Tokens<'_>, open: usize) -> Option<Range<usize>> {
+    const SCHEMAS: [&str; 3] = ["mariadb_schema", "oracle_schema", "maxdb_schema"];
+    if tokens.kind(open) != Some(TokenKind::LeftParen)
+        || tokens.kind(open - 2) != Some(TokenKind::Dot)
+    {
+        return None;
+    }
+    let (schema, name) = (tokens.identifier(open - 3)?, tokens.identifier(open - 1)?);
+    let is_needless = SCHEMAS.contains(&&*schema) && functions::depends_on_server(name.as_bytes());
+    let range = tokens[open - 3].span.range().start..tokens[open - 2].span.range().end;
+    // A comment in between may be an edit of its own.
+    (is_needless && !tokens.comments.iter().any(|it| range.contains(&it.span.range().start)))
+        .then_some(range)
 }
 
 /// Whether a comment holds the sharding clause of a DDL statement.
@@ -139,6 +161,13 @@ mod tests {
         }
         checked(&sql).map_err(|it| it.code)?;
         Ok(String::from_utf8_lossy(&sql[HEAD.len()..]).into_owned())
+    }
+
+    #[test]
+    fn a_volatile_function_loses_its_schema() {
+        let sql = b"SELECT mariadb_schema.uuid(), `oracle_schema`.rand(), oracle_schema.concat(1), d.uuid()";
+        let normalized = normalize(sql, SqlMode::default()).expect("text");
+        assert_eq!(normalized, b"SELECT uuid(), rand(), oracle_schema.concat(1), d.uuid()");
     }
 
     #[test]

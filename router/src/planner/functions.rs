@@ -43,6 +43,11 @@ pub(crate) fn is_of_session(name: &[u8]) -> bool {
     SESSION_FUNCTIONS.iter().chain(LOCKS).any(is)
 }
 
+/// Whether a function's result depends on the server or connection that evaluates it.
+pub(crate) fn depends_on_server(name: &[u8]) -> bool {
+    is_of_session(name) || VOLATILE.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+}
+
 /// Whether a statement has any of [`WORDS`].
 pub(crate) fn has_special_words(pieces: &Pieces<'_>) -> bool {
     pieces.has_marked(WordFlags::CALL)
