@@ -78,6 +78,11 @@ impl Server {
         Ok(rows.map(|[name, detail]| (Name(database.to_owned(), name), detail)).collect())
     }
 
+    /// Lists a database's packages, which a cluster cannot have.
+    pub(crate) async fn packages(&mut self, database: &str) -> Result<Vec<String>> {
+        Ok(self.texts::<1>(&object::list_sql("PACKAGE", database)).await?.concat())
+    }
+
     /// Reads an object's definition.
     pub(crate) async fn object(&mut self, kind: ObjectKind, name: &Name) -> Result<Object> {
         // A view's definition omits the current database.
@@ -196,9 +201,14 @@ pub(crate) async fn invalidate_programs(origin: &mut Server, job: &mut Job) -> R
     Ok(())
 }
 
+/// The [`LeftOut::kind`] of a package.
+pub(crate) const PACKAGE: &str = "package";
+
 /// Returns the objects that a forced cutover has left on the old server, if that is the `target`.
 pub(crate) async fn left_behind(target: &mut Server, job: &Job) -> Result<Vec<LeftOut>> {
-    let mut found = Vec::new();
+    let packages =
+        job.left_out.iter().filter(|it| it.kind == PACKAGE && job.origin == Side::Cluster);
+    let mut found = Vec::from_iter(packages.cloned());
     for kind in KINDS.into_iter().filter(|_| job.origin == Side::Cluster) {
         let listed = Vec::from_iter(job.left_out.iter().filter(|it| it.kind == kind.word()));
         for database in job.settings.databases.iter().filter(|_| !listed.is_empty()) {

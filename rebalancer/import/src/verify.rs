@@ -10,6 +10,7 @@ use crate::{
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
+    objects::PACKAGE,
     server::Server,
     shape::Shape,
     tracker::Tracker,
@@ -106,6 +107,7 @@ impl Link {
             }
             if self.target.side == shardline_model::import::Side::Cluster {
                 Box::pin(self.replace_differing_programs(tracker)).await?;
+                self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
             }
             Ok(())
@@ -118,6 +120,24 @@ impl Link {
             tracker.job.switch.written_directly.clear();
         }
         tracker.job.verification = Some(Verification { at_unix_s: unix_s(), ..result });
+        Ok(())
+    }
+
+    /// Records the source's packages as left out, so that a cutover does not lose them unasked.
+    async fn leave_out_packages(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let mut names = Vec::new();
+        for database in &tracker.job.settings.databases {
+            let packages = self.origin.packages(database).await?;
+            names.extend(packages.into_iter().map(|name| Name(database.clone(), name)));
+        }
+        tracker.job.left_out.retain(|it| it.kind != PACKAGE);
+        for name in names {
+            tracker.job.leave_out(
+                PACKAGE,
+                name.to_string(),
+                "a cluster has no packages".to_owned(),
+            );
+        }
         Ok(())
     }
 

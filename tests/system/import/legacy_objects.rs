@@ -35,6 +35,20 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_mariadb_package_stops_the_cutover_but_not_the_rollback() -> Result<()> {
+        let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let package = "CREATE PACKAGE shop.fees AS FUNCTION fee RETURN INT; END";
+        source.run(&["CREATE DATABASE shop", "SET sql_mode = ORACLE", package]).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+
+        let cutover = "cutover 1 --old-server unchanged --yes";
+        let refusal = import.ends_with(1, cutover).await?;
+        ensure!(refusal.contains("package shop.fees is left out"), "{refusal}");
+        import.ends_with(0, &format!("{cutover} --force")).await?;
+        import.ends_with(0, "rollback 1 --yes").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn another_definition_in_the_copy_stops_the_cutover() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, s VARCHAR(9), d DATE DEFAULT '2020-01-01', \

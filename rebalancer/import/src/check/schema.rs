@@ -31,7 +31,7 @@ use shardline_router::{
     lexer::{Lexer, SqlMode},
     plan::{Ddl, DdlKind, Plan, ShardingClause},
     router::{Router, RouterConfig, Scratch},
-    rule, utf8_literal,
+    rule,
     view::SessionView,
 };
 use shardline_syntax::ddl::ShownTable;
@@ -184,12 +184,7 @@ async fn check_database(
             "Import another database.",
         );
     }
-    let packages = format!(
-        "SELECT routine_name FROM information_schema.routines WHERE routine_schema = {} \
-         AND routine_type = 'PACKAGE'",
-        utf8_literal(database)
-    );
-    for [name] in source.texts(&packages).await? {
+    for name in source.packages(database).await? {
         report.add(
             Warning,
             "object",
