@@ -178,6 +178,9 @@ pub fn of_program(tables: &[Arc<Table>], catalog: &Catalog, mode: SqlMode) -> Wr
     effects
 }
 
+/// The SQLSTATE by which a BEFORE trigger skips its row, from MariaDB 11.7 on.
+const SKIP_ROW: &str = "02TRG";
+
 struct Analysis<'c> {
     catalog: &'c Catalog,
     mode: SqlMode,
@@ -334,8 +337,12 @@ impl<'c> Analysis<'c> {
         };
         let copies_differ = body.is_volatile && table.kind == TableKind::Broadcast;
         let reroutes = assigned.iter().any(|at| has_generated || routed.contains(at));
-        let is_native =
-            !(body.needs_proxy || copies_differ || reroutes) && body.tables.iter().all(is_local);
+        // The proxy would not know of a row that a server skips. Its own triggers fail instead.
+        let may_skip = mode.is_mariadb() && trigger.body.contains(SKIP_ROW);
+        let hides_skip = may_skip && catalog.global_indexes_of(table.id).next().is_some();
+        self.effects.cannot_be_staged |= may_skip;
+        let is_native = !(body.needs_proxy || copies_differ || reroutes || hides_skip)
+            && body.tables.iter().all(is_local);
         self.effects.fires_in_proxy |= !is_native;
         self.effects.reads_in_triggers |= is_native && !body.tables.is_empty();
         self.effects.cannot_be_staged |=

@@ -10,6 +10,7 @@ mod damaged_programs;
 mod defaults;
 mod engines;
 mod expressions;
+mod hidden_effects;
 mod import;
 mod imported_ddl;
 mod json_types;
