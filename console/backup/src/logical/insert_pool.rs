@@ -5,7 +5,13 @@ use super::{checks, progress::Progress, session::Session, target::Target};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_replicate::apply::{Applier, Sink};
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 use tokio::sync::Semaphore;
 
 /// A server computes generated columns in the SQL mode of the session that opened the table. An INSERT that
@@ -21,6 +27,8 @@ pub(super) struct Insert {
     pub(super) table: String,
     pub(super) sql: Vec<u8>,
     pub(super) rows: u64,
+    /// Set if it has warnings.
+    pub(super) has_warned: Arc<AtomicBool>,
 }
 
 /// A bounded set of sessions on a proxy.
@@ -92,6 +100,7 @@ impl Sink for InsertPool {
                 server.run(&format!("FLUSH LOCAL TABLES {}", insert.table)).await?;
             }
         }
+        insert.has_warned.fetch_or(session.has_warnings(), Ordering::Relaxed);
         self.progress.count(insert.rows, insert.sql.len() as u64);
         self.idle.lock().push((session, insert.settings));
         Ok(())

@@ -43,6 +43,8 @@ pub(super) struct TableLoad {
     pub(super) spatial: BTreeMap<usize, bool>,
     /// Whether such a value has become NULL.
     pub(super) has_lost_empty_geometry: AtomicBool,
+    /// Whether an INSERT had warnings, so that a server may have stored other values.
+    pub(super) has_warned: Arc<AtomicBool>,
 }
 
 impl TableLoad {
@@ -51,6 +53,13 @@ impl TableLoad {
         if self.insert.starts_with("INSERT INTO ") {
             self.insert.insert_str("INSERT".len(), " IGNORE");
         }
+    }
+
+    /// Whether only a comparison can show that the rows are the backup's. Other differences are expected
+    /// of lost geometry values.
+    pub(super) fn is_doubtful(&self) -> bool {
+        self.has_warned.load(Ordering::Relaxed)
+            && !self.has_lost_empty_geometry.load(Ordering::Relaxed)
     }
 
     fn settings(&self, rows: &RowSettings) -> String {
@@ -253,7 +262,8 @@ impl<'a> FileWriter<'a> {
             &self.table.entry.database,
             &self.table.entry.name,
         );
-        let insert = Insert { table, settings: self.settings.clone(), ..insert };
+        let has_warned = self.table.has_warned.clone();
+        let insert = Insert { table, settings: self.settings.clone(), has_warned, ..insert };
         self.applier.send(owner.map_or(0, |shard| shard.0 as usize), insert).await;
         if is_long || self.applier.has_failed() { self.applier.wait().await } else { Ok(()) }
     }

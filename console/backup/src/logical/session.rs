@@ -156,6 +156,11 @@ impl Session {
         Ok(TableSchema { create: without_inherited_collations(&schema.create), ..schema })
     }
 
+    /// Whether the last statement had warnings.
+    pub(super) fn has_warnings(&self) -> bool {
+        self.connection.get_warnings() > 0
+    }
+
     /// Whether the shards run MariaDB.
     pub(super) async fn is_mariadb(&mut self) -> Result<bool, OperationError> {
         Ok(!self.texts("SHOW VARIABLES LIKE 'check_constraint_checks'").await?.is_empty())
