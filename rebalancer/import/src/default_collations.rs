@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 
 /// The character sets whose default collation depends on the version or on settings.
 const CHARSETS: [&str; 5] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf32"];
+/// The name that stands for utf8mb3 or utf8mb4, depending on MariaDB's `old_mode`.
+const ALIAS: &str = "utf8";
 pub(crate) const REMEDY: &str = "name the collation in its definition, or give the shards the source's default \
      (character_set_collations on MariaDB 11)";
 
@@ -35,6 +37,10 @@ pub(crate) async fn read(origin: &mut Server, target: &mut Server) -> Result<Cha
             changed.insert(charset, ChangedDefault { old, new });
         }
     }
+
+    let sql = "SELECT IF(CHARSET(CONVERT(_latin1'' USING utf8)) = 'utf8mb4', 'utf8mb4', 'utf8mb3')";
+    let (old, new) = (origin.value(sql).await?, target.value(sql).await?);
+    changed.extend((old != new).then_some((ALIAS, ChangedDefault { old, new })));
     Ok(changed)
 }
 
@@ -47,7 +53,17 @@ impl Dialect {
 
     /// The same for a view or a stored program.
     pub(crate) fn changed_in_program(&self, object: &Object) -> Option<String> {
-        self.describe_change(&tokens(object.definition.create.as_bytes(), object.sql_mode())?, 0)
+        let tokens = tokens(object.definition.create.as_bytes(), object.sql_mode())?;
+        let is_alias = |at: usize| {
+            let name = tokens.text(at).split(|it| *it == b'_').find(|it| !it.is_empty());
+            name.is_some_and(|it| it.eq_ignore_ascii_case(ALIAS.as_bytes()))
+        };
+        match self.changed_defaults.get(ALIAS).filter(|_| (0..tokens.len()).any(is_alias)) {
+            Some(ChangedDefault { old, new }) => Some(format!(
+                "it names {ALIAS}, which the shards' old_mode makes {new} instead of {old}"
+            )),
+            None => self.describe_change(&tokens, 0),
+        }
     }
 
     fn describe_change(&self, tokens: &Tokens<'_>, depth_min: usize) -> Option<String> {
@@ -65,6 +81,7 @@ impl Dialect {
 fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let is_dynamic = (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE"]));
+    let has_collation = |at: usize| is_any(at, &["COLLATE"]) && !is_any(at + 1, &["DEFAULT"]);
     let (mut found, mut depth) = (Vec::new(), 0_usize);
     for at in 1..tokens.len() {
         match tokens.kind(at) {
@@ -75,8 +92,23 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
         let is_charset = is_any(at - 1, &["USING", "CHARSET", "NAMES"])
             || (is_any(at - 1, &["SET"]) && is_any(at.wrapping_sub(2), &["CHARACTER", "CHAR"]));
         let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
-        let is_collated =
-            is_any(at + 1, &["COLLATE", "BINARY"]) || (is_closed && is_any(at + 2, &["COLLATE"]));
+        let is_collated = has_collation(at + 1)
+            || is_any(at + 1, &["BINARY"])
+            || (is_closed && has_collation(at + 2));
+        if depth >= depth_min {
+            let has_length = tokens.kind(at + 1) == Some(TokenKind::LeftParen);
+            let is_national = is_any(at, &["NCHAR", "NVARCHAR"]) || is_any(at - 1, &["NATIONAL"]);
+            let is_bare = is_any(at - 1, &["COLLATE"])
+                && is_any(at, &["DEFAULT"])
+                && !is_any(at.wrapping_sub(3), &["SET", "CHARSET"]);
+            found.extend(
+                (is_national && !has_collation(at + if has_length { 4 } else { 1 }))
+                    .then_some("utf8mb3"),
+            );
+            found.extend((is_any(at, &["UNICODE"]) && !is_collated).then_some("ucs2"));
+            // It is the default of the database's character set, which is usually this one.
+            found.extend(is_bare.then_some("utf8mb4"));
+        }
         if is_dynamic && tokens.kind(at) == Some(TokenKind::String) {
             let text = unquote(tokens.text(at), tokens.mode);
             let inner = Lexer::leading_tokens(&text, tokens.mode, usize::MAX);
@@ -126,6 +158,16 @@ mod tests {
             found("SELECT _utf8mb4'a' = N'a', _utf16'a' COLLATE utf16_bin", 0),
             ["utf8mb4", "utf8mb3"]
         );
+        for (declared, charset) in [
+            ("NVARCHAR(9)", "utf8mb3"),
+            ("NATIONAL CHAR", "utf8mb3"),
+            ("CHAR(9) UNICODE", "ucs2"),
+            ("TEXT CHARSET utf16 COLLATE DEFAULT", "utf16"),
+            ("TEXT COLLATE DEFAULT", "utf8mb4"),
+        ] {
+            assert_eq!(found(&format!("DECLARE a {declared};"), 0), [charset], "{declared}");
+        }
+        assert!(found("DECLARE a NCHAR(9) COLLATE utf8mb3_bin", 0).is_empty());
         assert_eq!(found("BEGIN SET NAMES utf8mb4; END", 0), ["utf8mb4"]);
         assert_eq!(found("PREPARE s FROM 'SELECT CONVERT(l USING utf16) = ?'", 0), ["utf16"]);
         assert!(found("SELECT 'CONVERT(l USING utf16)'", 0).is_empty());
