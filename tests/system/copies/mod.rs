@@ -17,6 +17,7 @@ mod json_types;
 mod large_transaction;
 mod new_shard;
 mod odd_keys;
+mod other_servers;
 mod replica_zones;
 mod replicas;
 mod resumed_restore;

@@ -100,6 +100,7 @@ impl Topology {
         if !request.local {
             new_server::refuse_other_zone(&mut target, &mut from).await?;
         }
+        new_server::refuse_other_collations(&mut target, &mut from).await?;
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,

@@ -87,6 +87,28 @@ pub(super) async fn refuse_other_zone(
     }
 }
 
+/// Refuses a server on which the same trigger, function or query would compare strings differently.
+pub(super) async fn refuse_other_collations(
+    new: &mut Server,
+    existing: &mut Server,
+) -> Result<(), OperationError> {
+    for charset in ["utf8", "utf8mb3", "utf8mb4", "ucs2", "utf16", "utf32"] {
+        let query = format!(
+            "SELECT REPLACE(COLLATION(CONVERT(_latin1'' USING {charset})), 'utf8_', 'utf8mb3_')"
+        );
+        let own = new.texts(&query).await?.concat().concat();
+        let expected = existing.texts(&query).await?.concat().concat();
+        if own != expected {
+            let message = format!(
+                "the new server's default collation of {charset} is {own}, but the cluster's is {expected}"
+            );
+            return Err(OperationError::precondition("collation", message)
+                .hint("use the shards' server version, or start it with their character_set_collations and old_mode"));
+        }
+    }
+    Ok(())
+}
+
 impl Topology {
     /// Marks the server of a shard that is being removed, so that it can be added again.
     pub(super) async fn mark_former_shard(&self, catalog: &Catalog, shard: &Shard) {

@@ -1,0 +1,49 @@
+//! A copy onto a server of another version or configuration stops if it would not be exact.
+
+mod slow {
+    use crate::operations::{ends_with, json};
+    use anyhow::{Context, Result, ensure};
+    use shardline_local::settings::ServerTuning;
+    use shardline_tests::{Server, UpCluster, server::mysql_programs, sql};
+
+    const ONE_SHARD: [&str; 4] = ["--shards", "1", "--compute", "0"];
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_from_mariadb_fails_if_mysql_would_change_a_value() -> Result<()> {
+        let source = UpCluster::start(&ONE_SHARD, None).await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, v TIME(6))",
+            "INSERT INTO d.t VALUES (1, '838:59:59.999999')",
+        ];
+        sql::run(&mut source.connect().await?, &setup).await?;
+        let place = source.dir().join("kept").display().to_string();
+        let backup = json(&source, &["backup", "create", "--to", &place]).await?;
+
+        let mysqld = mysql_programs()?.server.display().to_string();
+        let target =
+            UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
+        let id = backup["id"].as_str().context("no id")?;
+        let refusal =
+            ends_with(&target, 1, &["restore", "start", id, "--from", &place, "--yes"]).await?;
+        ensure!(refusal.contains("cannot store some values of d.t"), "{refusal}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_mariadb_server_with_other_default_collations_is_not_added() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let tuning =
+            ServerTuning { options: vec!["--old-mode=".to_owned()], ..ServerTuning::default() };
+        let server = Server::start_with(tuning, 9).await?;
+        let password = std::fs::read_to_string(cluster.dir().join("backend.password"))?;
+        let account = format!("SET PASSWORD = PASSWORD('{}')", password.trim());
+        sql::run(&mut server.connect().await?, &[account]).await?;
+
+        let address = format!("127.0.0.1:{}", server.port());
+        let refusal =
+            ends_with(&cluster, 5, &["shard", "add", "s2", "--primary", &address]).await?;
+        ensure!(refusal.contains("default collation of utf8 is utf8mb4_"), "{refusal}");
+        Ok(())
+    }
+}
