@@ -545,7 +545,9 @@ async fn check_expression_indexes(
 }
 
 fn affects_expressions(variable: &str) -> bool {
-    variable == "lc_time_names" || is_unlogged(variable)
+    const LOGGED: [&str; 3] =
+        ["lc_time_names", "character_set_collations", "default_collation_for_utf8mb4"];
+    LOGGED.contains(&variable) || is_unlogged(variable)
 }
 
 /// The settings that the copy needs beyond [`WRITING`].

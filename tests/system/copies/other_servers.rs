@@ -1,10 +1,18 @@
-//! A copy onto a server of another version or configuration stops if it would not be exact.
+//! A copy onto a server of another version or configuration stops if it would not be exact, and one under
+//! a session's own default collations uses them.
 
 mod slow {
-    use crate::operations::{ends_with, json};
+    use crate::{
+        online_alter::{reach, start},
+        operations::{ends_with, json},
+    };
     use anyhow::{Context, Result, ensure};
     use shardline_local::settings::ServerTuning;
-    use shardline_tests::{Server, UpCluster, server::mysql_programs, sql};
+    use shardline_tests::{
+        Server, UpCluster,
+        server::{is_mysql, mysql_programs},
+        sql,
+    };
 
     const ONE_SHARD: [&str; 4] = ["--shards", "1", "--compute", "0"];
 
@@ -31,7 +39,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_mariadb_server_with_other_default_collations_is_not_added() -> Result<()> {
+    async fn mariadb_with_other_default_collations_is_not_added() -> Result<()> {
         let cluster = UpCluster::start(&ONE_SHARD, None).await?;
         let tuning =
             ServerTuning { options: vec!["--old-mode=".to_owned()], ..ServerTuning::default() };
@@ -44,6 +52,31 @@ mod slow {
         let refusal =
             ends_with(&cluster, 5, &["shard", "add", "s2", "--primary", &address]).await?;
         ensure!(refusal.contains("default collation of utf8 is utf8mb4_"), "{refusal}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_online_alter_computes_with_the_default_collation_of_its_session() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO d.t VALUES (1, 1)",
+            // MariaDB 10.11 has that default already.
+            if is_mysql() {
+                "SET default_collation_for_utf8mb4 = utf8mb4_general_ci"
+            } else {
+                "SET @a = 1 /*M!110800 , character_set_collations = '' */"
+            },
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        let alter =
+            "ALTER TABLE d.t ADD e INT DEFAULT (_utf8mb4'ß' = _utf8mb4'ss'), MODIFY n BIGINT ASYNC";
+        let job = start(&mut client, alter).await?;
+        reach(&mut client, &job, "watching").await?;
+        assert_eq!(sql::value(&mut client, "SELECT e FROM d.t").await?, "0");
         Ok(())
     }
 }

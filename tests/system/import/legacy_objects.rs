@@ -35,7 +35,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_mariadb_package_stops_the_cutover_but_not_the_rollback() -> Result<()> {
+    async fn mariadb_packages_stop_the_cutover_but_not_the_rollback() -> Result<()> {
         let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let package = "CREATE PACKAGE shop.fees AS FUNCTION fee RETURN INT; END";
         source.run(&["CREATE DATABASE shop", "SET sql_mode = ORACLE", package]).await?;
