@@ -37,6 +37,7 @@ mod foreign_keys;
 mod insert_pool;
 pub mod leftover;
 mod load;
+mod load_warnings;
 mod old_events;
 mod orphans;
 mod outside_keys;

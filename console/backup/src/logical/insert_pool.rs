@@ -1,17 +1,13 @@
 //! The sessions that insert a restore's rows. All files share them, so one file can keep several
 //! shards busy.
 
-use super::{checks, progress::Progress, session::Session, target::Target};
+use super::{
+    checks, load_warnings::LoadWarnings, progress::Progress, session::Session, target::Target,
+};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_replicate::apply::{Applier, Sink};
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::Semaphore;
 
 /// A server computes generated columns in the SQL mode of the session that opened the table. An INSERT that
@@ -27,8 +23,8 @@ pub(super) struct Insert {
     pub(super) table: String,
     pub(super) sql: Vec<u8>,
     pub(super) rows: u64,
-    /// Set if it has warnings.
-    pub(super) has_warned: Arc<AtomicBool>,
+    /// Those of its table.
+    pub(super) warnings: Arc<LoadWarnings>,
 }
 
 /// A bounded set of sessions on a proxy.
@@ -100,7 +96,7 @@ impl Sink for InsertPool {
                 server.run(&format!("FLUSH LOCAL TABLES {}", insert.table)).await?;
             }
         }
-        insert.has_warned.fetch_or(session.has_warnings(), Ordering::Relaxed);
+        insert.warnings.add(&session.warnings().await?);
         self.progress.count(insert.rows, insert.sql.len() as u64);
         self.idle.lock().push((session, insert.settings));
         Ok(())

@@ -3,6 +3,7 @@
 use super::{
     checkpoint::CheckpointWriter,
     insert_pool::{Insert, InsertPool},
+    load_warnings::LoadWarnings,
     manifest::{PartEntry, TableEntry},
     progress::Progress,
     row_values::{each_value, push_compact, split_generated, values, without_introducer},
@@ -43,8 +44,7 @@ pub(super) struct TableLoad {
     pub(super) spatial: BTreeMap<usize, bool>,
     /// Whether such a value has become NULL.
     pub(super) has_lost_empty_geometry: AtomicBool,
-    /// Whether an INSERT had warnings, so that a server may have stored other values.
-    pub(super) has_warned: Arc<AtomicBool>,
+    pub(super) warnings: Arc<LoadWarnings>,
 }
 
 impl TableLoad {
@@ -58,8 +58,7 @@ impl TableLoad {
     /// Whether only a comparison can show that the rows are the backup's. Other differences are expected
     /// of lost geometry values.
     pub(super) fn is_doubtful(&self) -> bool {
-        self.has_warned.load(Ordering::Relaxed)
-            && !self.has_lost_empty_geometry.load(Ordering::Relaxed)
+        self.warnings.is_any() && !self.has_lost_empty_geometry.load(Ordering::Relaxed)
     }
 
     fn settings(&self, rows: &RowSettings) -> String {
@@ -262,8 +261,8 @@ impl<'a> FileWriter<'a> {
             &self.table.entry.database,
             &self.table.entry.name,
         );
-        let has_warned = self.table.has_warned.clone();
-        let insert = Insert { table, settings: self.settings.clone(), has_warned, ..insert };
+        let warnings = self.table.warnings.clone();
+        let insert = Insert { table, settings: self.settings.clone(), warnings, ..insert };
         self.applier.send(owner.map_or(0, |shard| shard.0 as usize), insert).await;
         if is_long || self.applier.has_failed() { self.applier.wait().await } else { Ok(()) }
     }

@@ -282,33 +282,10 @@ async fn load_tables(
         let one =
             Manifest { format: kept.manifest.format, tables: vec![entry], ..Manifest::default() };
         if !compare(&one, target, workers, progress).await?.is_empty() {
-            notes.push(explain_difference(&one.tables[0], &name, loaded.is_doubtful())?);
+            notes.push(loaded.warnings.explain_difference(&one.tables[0], &name)?);
         }
     }
     Ok(notes)
-}
-
-/// Returns the note for a table whose rows differ from the backup's. Fails if only a conversion can be the cause.
-fn explain_difference(
-    entry: &TableEntry,
-    name: &str,
-    has_warned: bool,
-) -> Result<String, OperationError> {
-    let converted = format!(
-        "the servers cannot store some values of {name}, such as a TIMESTAMP after 2038; restore it on the \
-         server version that it is from"
-    );
-    match entry.generated.join(", ") {
-        none if none.is_empty() && entry.history => {
-            Ok(format!("the row history differs, or {converted}"))
-        }
-        none if none.is_empty() => Err(OperationError::failed("rows", converted)),
-        columns => Ok(format!(
-            "the servers computed other values than the backup has for the stored generated \
-             columns of {name} ({columns}); they depend on a session setting or on the server version{}",
-            if has_warned { format!("; or {converted}") } else { String::new() }
-        )),
-    }
 }
 
 /// Queues the files that are not loaded yet. If it `is_resumed`, some of their rows may be.
@@ -501,7 +478,7 @@ async fn prepare_tables(
             spread,
             spatial: spatial.map(|(at, it)| (at, it.nullable)).collect(),
             has_lost_empty_geometry: false.into(),
-            has_warned: Arc::default(),
+            warnings: Arc::default(),
         };
         if load.spatial.values().any(|is_nullable| !is_nullable) {
             load.ignore_errors();

@@ -156,9 +156,13 @@ impl Session {
         Ok(TableSchema { create: without_inherited_collations(&schema.create), ..schema })
     }
 
-    /// Whether the last statement had warnings.
-    pub(super) fn has_warnings(&self) -> bool {
-        self.connection.get_warnings() > 0
+    /// Returns the level, number and message of each warning of the last statement.
+    pub(super) async fn warnings(&mut self) -> Result<Vec<Vec<String>>, OperationError> {
+        if self.connection.get_warnings() == 0 {
+            Ok(Vec::new())
+        } else {
+            self.texts("SHOW WARNINGS").await
+        }
     }
 
     /// Whether the shards run MariaDB.

@@ -1,0 +1,61 @@
+//! What the warnings of a table's load say about its values. Rows are loaded without strict mode, since a
+//! table may hold values that it would reject, so a server converts what does not fit.
+
+use super::manifest::TableEntry;
+use parking_lot::Mutex;
+use shardline_admin::error::OperationError;
+use std::collections::BTreeSet;
+
+/// ER_WARN_DATA_OUT_OF_RANGE.
+const OUT_OF_RANGE: &str = "1264";
+
+/// The columns with a value out of range; `None` until there is any warning.
+#[derive(Default)]
+pub(super) struct LoadWarnings(Mutex<Option<BTreeSet<String>>>);
+
+impl LoadWarnings {
+    /// Adds the rows of `SHOW WARNINGS`.
+    pub(super) fn add(&self, warnings: &[Vec<String>]) {
+        for warning in warnings {
+            let column = match warning.as_slice() {
+                [_, number, text] if number == OUT_OF_RANGE => {
+                    text.split_once('\'').and_then(|it| it.1.rsplit_once('\''))
+                }
+                _ => None,
+            };
+            self.0.lock().get_or_insert_default().extend(column.map(|it| it.0.to_owned()));
+        }
+    }
+
+    pub(super) fn is_any(&self) -> bool {
+        self.0.lock().is_some()
+    }
+
+    /// Returns the note for the table `name`, whose rows differ from the backup's.
+    ///
+    /// # Errors
+    /// A server has converted a value.
+    pub(super) fn explain_difference(
+        &self,
+        entry: &TableEntry,
+        name: &str,
+    ) -> Result<String, OperationError> {
+        let is_out_of_range = self.0.lock().iter().flatten().any(|it| entry.columns.contains(it));
+        if is_out_of_range || (entry.generated.is_empty() && !entry.history) {
+            let message = format!(
+                "the servers cannot store some values of {name}, such as a TIMESTAMP after 2038; restore it on \
+                 the server version that it is from"
+            );
+            return Err(OperationError::failed("rows", message));
+        }
+        Ok(match entry.generated.join(", ") {
+            none if none.is_empty() => {
+                format!("the rows or the row history of {name} differ from the backup")
+            }
+            columns => format!(
+                "the servers computed other values than the backup has for the stored generated \
+                 columns of {name} ({columns}); they depend on a session setting or on the server version"
+            ),
+        })
+    }
+}
