@@ -24,6 +24,21 @@ impl ColumnPair {
         self.has_wider_type() && !self.rejects_null()
     }
 
+    /// Whether a server may make this change without copying the table.
+    pub(super) fn may_be_in_place(&self) -> bool {
+        let (from, to) = (&self.source, &self.target);
+        match (from.data_type.as_str(), to.data_type.as_str()) {
+            _ if from.declared_type == to.declared_type => true,
+            ("varchar", "varchar") => self.has_wider_type(),
+            ("varbinary", "varbinary") => sizes(from) <= sizes(to),
+            ("enum", "enum") | ("set", "set") => from
+                .declared_type
+                .rsplit_once(')')
+                .is_some_and(|(members, _)| to.declared_type.starts_with(members)),
+            _ => false,
+        }
+    }
+
     fn has_wider_type(&self) -> bool {
         let (from, to) = (&self.source, &self.target);
         let is_unsigned = |it: &ColumnSchema| it.declared_type.contains("unsigned");

@@ -51,6 +51,8 @@ pub(super) struct Conversion {
     pub(super) pairs: Vec<ColumnPair>,
     /// The stored generated columns that the server's ALTER TABLE would not compute again.
     pub(super) preserved: Vec<ColumnPair>,
+    /// Whether it may keep them although column types change, by altering the table in place.
+    pub(super) may_keep_stored: bool,
     /// The stored generated columns that depend on the time zone.
     local: Vec<ColumnPair>,
     /// Such columns that the source lacks.
@@ -106,21 +108,21 @@ impl Conversion {
             .collect::<Option<_>>()?;
 
         let stored = target.columns.iter().filter(|it| it.generated == Generated::Stored);
-        let is_same = |it: &ColumnPair| {
-            it.is_unchanged()
-                && it.source.generated == Generated::Stored
-                && it.source.expression == it.target.expression
+        let same = super::generated::same_stored(source, target, mapping);
+        let kept = |column: &ColumnSchema| {
+            same.iter().find(|it| it.target.name == column.name && it.is_unchanged())
         };
-        let stored: Option<Vec<_>> =
-            stored.map(|it| pair(&it.name, &it.name).filter(is_same)).collect();
+        let stored: Option<Vec<_>> = stored.map(|it| kept(it).cloned()).collect();
+        let local = super::generated::unchanged(source, &same);
         let adds_zero_date = mapping.constants.iter().any(|(name, value)| {
             value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
         });
         Some(Self {
-            local: super::generated::unchanged(source, target),
-            added_local: super::generated::added(source, target),
+            added_local: super::generated::added(target, &local),
+            local,
             reads_clock: reads_clock(target, mapping),
             computes: target.columns.len() > pairs.len(),
+            may_keep_stored: stored.is_some() && pairs.iter().all(ColumnPair::may_be_in_place),
             checks_dates: stored.is_none() || adds_zero_date,
             preserved: stored
                 .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))

@@ -123,6 +123,19 @@ impl Verification {
                 }),
             );
         }
+        if replay.direction == Direction::Forward
+            && self.forward.preserved.is_empty()
+            && self.forward.may_keep_stored
+            && self.pass == Pass::Old
+        {
+            let key = || self.forward.identity.iter().map(|it| &it.source);
+            let columns = self.forward.local_columns().iter();
+            queries.extend(
+                columns.map(|it| {
+                    find_stale(&it.source, key(), (&rows(&self.old), &self.old.sql_name))
+                }),
+            );
+        }
         session.one(WHAT, &replay.sql.conversion.key_settings()).await?;
         for sql in queries {
             self.expect_no_rows(session, replay, job, &sql).await?;
@@ -274,7 +287,11 @@ impl Verification {
     fn difference(&self, job: &ShadowJob, direction: Direction, key: &str) -> MoveError {
         let remedy = match direction {
             Direction::Reverse => "finish the job, and alter the table again",
-            Direction::Forward if self.forward.preserved.is_empty() => {
+            Direction::Forward
+                if self.forward.preserved.is_empty()
+                    && (!self.forward.may_keep_stored
+                        || self.forward.local_columns().is_empty()) =>
+            {
                 "cancel the job and run the statement again; if this recurs, use LOCK=EXCLUSIVE"
             }
             Direction::Forward => {

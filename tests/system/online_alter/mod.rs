@@ -5,6 +5,7 @@ mod hostile;
 mod keys;
 mod load;
 mod related_tables;
+mod stored_columns;
 
 use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
