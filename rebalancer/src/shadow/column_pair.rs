@@ -31,12 +31,17 @@ impl ColumnPair {
             _ if from.declared_type == to.declared_type => true,
             ("varchar", "varchar") => self.has_wider_type(),
             ("varbinary", "varbinary") => sizes(from) <= sizes(to),
-            ("enum", "enum") | ("set", "set") => from
-                .declared_type
-                .rsplit_once(')')
-                .is_some_and(|(members, _)| to.declared_type.starts_with(members)),
-            _ => false,
+            _ => self.appends_members(),
         }
+    }
+
+    /// Whether an ENUM or SET only gains members at its end, so that every value keeps its number.
+    fn appends_members(&self) -> bool {
+        let [from, to] = [&self.source, &self.target].map(|it| it.declared_type.rsplit_once(')'));
+        matches!(self.source.data_type.as_str(), "enum" | "set")
+            && from.zip(to).is_some_and(|(from, to)| {
+                from.1 == to.1 && to.0.starts_with(&format!("{},", from.0))
+            })
     }
 
     fn has_wider_type(&self) -> bool {
@@ -46,7 +51,7 @@ impl ColumnPair {
             (Some(old), Some(new)) => {
                 old.0 < new.0 && old.1 <= new.1 && (is_unsigned(from) || !is_unsigned(to))
             }
-            _ => holds_all_strings(from, to),
+            _ => holds_all_strings(from, to) || self.appends_members(),
         };
         self.source.declared_type == self.target.declared_type || is_wider
     }

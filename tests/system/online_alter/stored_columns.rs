@@ -1,4 +1,4 @@
-//! A change that a server makes in place keeps the values of stored generated columns.
+//! A change that a server makes in place keeps stored generated values, and the numbers of members.
 
 mod slow {
     use crate::online_alter::{fails_with, reach, start, steer};
@@ -37,6 +37,26 @@ mod slow {
             reach(&mut client, &job, "rolled back").await?;
         }
         assert_eq!(sql::value(&mut client, "SELECT k FROM d.t").await?, "2020-01-01");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_appended_member_keeps_the_others() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, s SET('', 'x'), e ENUM('a', 'b'))",
+            "INSERT IGNORE INTO d.t VALUES (1, 3, 'b'), (2, 1, 'invalid')",
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        let alter =
+            "ALTER TABLE d.t MODIFY s SET('', 'x', 'z'), MODIFY e ENUM('a', 'b', 'c') ASYNC";
+        let job = start(&mut client, alter).await?;
+        reach(&mut client, &job, "watching").await?;
+        let numbers = sql::rows(&mut client, "SELECT s + 0, e + 0 FROM d.t ORDER BY id").await?;
+        assert_eq!(numbers, [["3", "2"], ["1", "0"]]);
         Ok(())
     }
 }
