@@ -87,9 +87,21 @@ pub fn swaps_shown_by<'c>(
     let text = Words::of(sql);
     let (is_show, is_query) = (text.has_any(&["show"]), system_query::is_mentioned(sql, current));
     let is_named = |name: &str| text.may_name(&name.to_lowercase());
-    let is_of_all =
-        is_query && !catalog.databases.keys().any(|it| text.has_any(&[&it.to_lowercase()]));
-    let lists = (is_show || is_query) && text.may_list_definitions();
+    // Only an equality restricts a query to the databases that it names.
+    let is_restricted = catalog.databases.keys().any(|it| text.has_any(&[&it.to_lowercase()]))
+        && !text.has_any(&["not", "like", "regexp", "rlike", "or", "union", "between"])
+        && !sql.iter().any(|it| b"<>!|".contains(it));
+    let lists_definitions = |view: &&Arc<Table>| {
+        let body = view.view.as_deref().unwrap_or_default().as_bytes();
+        system_query::is_mentioned(body, None) && Words::of(body).may_list_definitions()
+    };
+    let has_view = catalog
+        .tables()
+        .filter(|it| it.is_view())
+        .filter(lists_definitions)
+        .any(|it| is_named(&it.name));
+    let is_of_all = has_view || (is_query && !is_restricted);
+    let lists = has_view || ((is_show || is_query) && text.may_list_definitions());
     let shows = |table: &Arc<Table>| {
         let is_listed = is_of_all || current == Some(&table.database) || is_named(&table.database);
         (lists && is_listed) || (is_show && is_named(&table.name))
