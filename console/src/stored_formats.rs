@@ -7,6 +7,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 use shardline_admin::format::PLAN_FORMAT;
+use shardline_backup::logical::server_settings::ServerSettings;
 use shardline_backup::{
     archive::{directory::ArchiveDir, generation, record as archive},
     logical::{configuration::Item, manifest},
@@ -30,11 +31,21 @@ const VALUES: &[(&str, &str)] = &[
 ];
 
 #[test]
+fn a_manifest_with_server_settings_reads_as_recorded() {
+    let text = shardline_formats::fixture::bytes("golden/backup-server-settings-1.json");
+    let manifest = manifest::Manifest::from_json(&text).expect("a manifest");
+    let stopwords = manifest.tables[0].stopwords.as_ref().map(ToString::to_string);
+    assert_eq!(stopwords.as_deref(), Some("the stopwords of d/words"));
+    assert_eq!(manifest.to_json().expect("JSON"), text.trim_ascii_end());
+}
+
+#[test]
 fn no_stored_type_changes_without_a_new_version() {
     let walker = || Walker::json(VALUES);
     let up = walker().layout::<(ClusterDirState, RunState)>();
     layout::check("up-directory", folder::FORMAT, &up);
     layout::check("backup", manifest::FORMAT, &walker().layout::<(manifest::Manifest, Item)>());
+    layout::check("backup-server-settings", 1, &walker().layout::<ServerSettings>());
     let archive = walker().layout::<(
         archive::ArchiveHeader,
         archive::BinlogRun,

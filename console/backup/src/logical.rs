@@ -50,3 +50,4 @@ pub mod compare;
 pub mod restore;
 pub mod sandbox;
 pub mod selection;
+pub mod server_settings;

@@ -150,6 +150,7 @@ pub fn write_rows(
             // A server that came back blank has no rows to give.
             let Some(schema) = control.table_if_exists(database, table).await? else { continue };
             let table = Table {
+                stopwords: None,
                 schema,
                 is_versioned: false,
                 needs_lock: false,

@@ -210,7 +210,7 @@ async fn create(arguments: &BackupCreateArguments) -> Result<(), Failure> {
     let (parts, tables): (Vec<_>, Vec<_>) =
         done.omitted.iter().map(String::as_str).partition(is_part);
     for part in parts {
-        eprintln!("warning: not in the backup: {part}");
+        eprintln!("warning: the backup is incomplete for {part}");
     }
     if !tables.is_empty() {
         eprintln!(
@@ -322,6 +322,7 @@ async fn start(arguments: &RestoreStartArguments) -> Result<(), Failure> {
         configuration: arguments.configuration,
         tables: arguments.tables.clone(),
         rename: arguments.rename.clone(),
+        force: arguments.force,
         dry_run: arguments.consent.dry_run,
     };
     let plan: RestorePlan = api.post("/api/v1/restores:plan", &request).await?;

@@ -82,7 +82,33 @@ impl Version {
     }
 }
 
+/// How the server's own ALTER TABLE would make a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Algorithm {
+    /// It keeps the stored values as they are, and does not check them.
+    InPlace,
+    /// It converts, computes and checks each row.
+    Copy,
+}
+
+impl Algorithm {
+    /// The comment with which [`Shadow::alter`] begins. Earlier releases write none.
+    pub fn mark(self) -> &'static [u8] {
+        match self {
+            Self::InPlace => b"/* in place */ ",
+            Self::Copy => b"/* by copy */ ",
+        }
+    }
+}
+
 impl Shadow {
+    /// Returns the algorithm that [`Self::alter`] is marked with.
+    pub fn algorithm(&self) -> Option<Algorithm> {
+        [Algorithm::InPlace, Algorithm::Copy]
+            .into_iter()
+            .find(|it| self.alter.starts_with(it.mark()))
+    }
+
     /// Returns the quoted, qualified form of [`Version::name`].
     pub fn sql_name(&self, version: Version) -> String {
         quote_qualified(INTERNAL_DATABASE, &version.name(&self.prefix))

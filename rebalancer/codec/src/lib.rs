@@ -1,10 +1,12 @@
 //! Exact SQL for copies. What a server prints is not always what it stores: it rounds `FLOAT`,
 //! converts character sets, and replaces bytes in `SHOW CREATE TABLE`.
 
+pub mod default_collations;
 pub mod definition;
 pub mod generated;
 pub mod object;
 mod query;
+pub mod stopwords;
 pub mod virtual_index;
 
 pub use query::{Query, ReadError, Row};

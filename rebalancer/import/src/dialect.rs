@@ -1,10 +1,10 @@
 //! Edits a definition from one server so that another accepts it: its collations, SQL modes and
 //! regular expressions. No I/O.
 
-use crate::default_collations::ChangedDefaults;
 use shardline_binlog::Family;
-use shardline_codec::object::DefinitionEntry;
-use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+pub(crate) use shardline_codec::default_collations::tokens;
+use shardline_codec::{default_collations::ChangedDefaults, object::DefinitionEntry};
+use shardline_router::lexer::{TokenKind, Tokens};
 use shardline_syntax::ddl::splice;
 use std::{collections::BTreeSet, ops::Range};
 
@@ -24,6 +24,10 @@ const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEO
                              TIME_ROUND_FRACTIONAL IGNORE_BAD_TABLE_OPTIONS";
 const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
+/// What to do about a definition whose collation would change.
+pub(crate) const COLLATION_REMEDY: &str = "name the collation in its definition, or give the shards the source's default \
+     (character_set_collations on MariaDB 11)";
+
 /// What a server accepts.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialect {
@@ -33,12 +37,6 @@ pub(crate) struct Dialect {
     pub(crate) changed_defaults: ChangedDefaults,
     /// Whether no collation may change. Between the families, those of columns do too.
     pub(crate) keeps_collations: bool,
-}
-
-/// Tokenizes a statement that a server has accepted, including all its executable comments.
-pub(crate) fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
-    let mode = SqlMode::parse(sql_mode).unwrap_or_default();
-    Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
 }
 
 /// MySQL prints `a REGEXP b` as `regexp_like(a,b)`, which MariaDB lacks. Returns the edits that undo that.

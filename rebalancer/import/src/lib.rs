@@ -13,7 +13,6 @@ mod row_text;
 mod shape;
 
 mod accounts;
-mod default_collations;
 mod definers;
 mod dialect;
 mod objects;

@@ -5,7 +5,7 @@
 //! triggers while it follows, as it would fire them for changes that include their effects.
 
 use crate::{
-    default_collations, definers,
+    definers,
     dialect::Dialect,
     error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
@@ -264,10 +264,12 @@ pub(crate) async fn sync(
                 let Some(mut object) = origin.listed_object(kind, &name).await? else {
                     return Ok(Ok(true));
                 };
-                if let Some(change) =
-                    dialect.changed_in_program(&object).filter(|_| dialect.keeps_collations)
+                if let Some(change) = dialect
+                    .changed_defaults
+                    .in_program(&object.definition)
+                    .filter(|_| dialect.keeps_collations)
                 {
-                    return Ok(Err(format!("{change}; {}", default_collations::REMEDY)));
+                    return Ok(Err(format!("{change}; {}", crate::dialect::COLLATION_REMEDY)));
                 }
                 match target.side {
                     Side::Source => {

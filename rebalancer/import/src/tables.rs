@@ -10,8 +10,10 @@ use crate::{
 use shardline_binlog::Family;
 use shardline_codec::{
     ReadError,
+    default_collations::DefaultCollations,
     definition::{TableSchema, read_table},
     generated::depends_on_time_zone,
+    stopwords::Stopwords,
 };
 use shardline_ddl::information_schema::{self, Definition};
 use shardline_model::{
@@ -150,6 +152,25 @@ impl Server {
         Ok(shape)
     }
 
+    async fn default_collations(&mut self) -> Result<DefaultCollations> {
+        Ok(DefaultCollations::of_rows(&self.texts::<2>(&DefaultCollations::query()).await?))
+    }
+
+    /// Reads the stopwords of a table with the definition `create`.
+    pub(crate) async fn stopwords(
+        &mut self,
+        name: &Name,
+        create: &str,
+    ) -> Result<Option<Stopwords>> {
+        if self.side == Side::Source || !ShownTable::parse(create).has_fulltext_index() {
+            return Ok(Stopwords::read(&mut self.connection, &name.0, &name.1, create).await);
+        }
+        let mut shard = self.open_direct().await?;
+        let read = Stopwords::read(&mut shard, &name.0, &name.1, create).await;
+        shard.quit();
+        Ok(read)
+    }
+
     /// Returns what this server accepts of the definitions of `origin`.
     pub(crate) async fn dialect(&mut self, origin: &mut Server) -> Result<Dialect> {
         let mut names =
@@ -165,7 +186,7 @@ impl Server {
         // A rollback returns definitions to the server that they came from.
         let changed_defaults = match self.side {
             shardline_model::import::Side::Cluster => {
-                crate::default_collations::read(origin, self).await?
+                origin.default_collations().await?.changes(&self.default_collations().await?)
             }
             shardline_model::import::Side::Source => Default::default(),
         };
@@ -235,7 +256,11 @@ pub(crate) async fn define_table(
         create = ShownTable::parse(&create).for_mariadb();
     }
     target.use_database(&name.0).await?;
-    let created = target.run(dialect.adapt(&create, "")).await;
+    let stopwords = origin.stopwords(name, &create).await?;
+    let mut created = Ok(());
+    for sql in Stopwords::around(stopwords.as_ref(), vec![dialect.adapt(&create, "")]) {
+        created = created.and(target.run(sql).await);
+    }
     created.map(|()| true).map_err(|error| error.during(format!("create table {name}")))
 }
 

@@ -6,7 +6,8 @@
 mod row_contents;
 
 use crate::{
-    Inconsistency, default_collations,
+    Inconsistency,
+    dialect::COLLATION_REMEDY,
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
@@ -284,10 +285,21 @@ impl Link {
             return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));
         }
         if let Some(schema) = &wanted
-            && let Some(change) = self.dialect.changed_in_table(&schema.create)
+            && let Some(change) = self.dialect.changed_defaults.in_table(&schema.create)
             && self.dialect.keeps_collations
         {
-            return Err(ImportError::Blocked(format!("{change}; {}", default_collations::REMEDY)));
+            return Err(ImportError::Blocked(format!("{change}; {COLLATION_REMEDY}")));
+        }
+        if let Some(schema) =
+            wanted.as_ref().filter(|_| self.target.side == shardline_model::import::Side::Cluster)
+            && let Some(own) = self.origin.stopwords(name, &schema.create).await?
+            && let Some(other) = self.target.stopwords(name, &schema.create).await?
+            && own != other
+        {
+            return Err(ImportError::Blocked(format!(
+                "the full-text indexes of {name} have {own}, but their copies have {other}; give all \
+                 servers the same global stopword settings, and run ALTER TABLE .. FORCE"
+            )));
         }
         // The families differ in which checks they add and enforce.
         let has_same_family = self.origin.family() == self.target.family();

@@ -8,6 +8,7 @@ use crate::{
     table::Table,
 };
 use shardline_binlog::{literal, undo::Generated};
+use shardline_codec::stopwords::Stopwords;
 use shardline_mysql::connection::text;
 use shardline_replicate::verify::virtual_index::{REMEDY, SAMPLE_ROWS, find_local_index};
 use shardline_syntax::ddl::ShownTable;
@@ -110,7 +111,18 @@ pub(super) async fn check_same_definition(
             "create it with the same definition as on the other server",
         )]);
     };
-    if ours == theirs {
+    if let Some(own) = Stopwords::read(source, &spec.database, &spec.table, ours).await
+        && let Some(other) = Stopwords::read(target, &spec.database, &spec.table, theirs).await
+        && own != other
+    {
+        return Ok(vec![Finding::blocking(
+            "schema",
+            spec.full_name(),
+            format!("its full-text indexes have {own} on the source, and {other} on the target"),
+            "run ALTER TABLE .. FORCE through a proxy, with the stopword settings that it should have",
+        )]);
+    }
+    if with_invisible_last(ours) == with_invisible_last(theirs) {
         return Ok(Vec::from_iter(super::server_programs::check_defaults(ours, spec)));
     }
     let lines = |text: &str| {
@@ -135,6 +147,15 @@ pub(super) async fn check_same_definition(
         ),
         "run ALTER TABLE through a proxy to make them identical",
     )])
+}
+
+/// Versions print `INVISIBLE` at different places among a column's attributes.
+fn with_invisible_last(definition: &str) -> String {
+    let shown = ShownTable::parse(definition);
+    shown.with_replaced(|element| {
+        let line = element.column().map(|_| shown.line(element))?;
+        line.split_once(" INVISIBLE").map(|(head, tail)| format!("{head}{tail} INVISIBLE"))
+    })
 }
 
 async fn definition(session: &mut Session, spec: &TableSpec) -> Result<Option<String>, MoveError> {

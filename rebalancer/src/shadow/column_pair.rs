@@ -8,6 +8,8 @@ use shardline_codec::{ColumnCodec, definition::ColumnSchema};
 pub(super) struct ColumnPair {
     pub(super) source: ColumnSchema,
     pub(super) target: ColumnSchema,
+    /// Whether the server's ALTER TABLE would keep the stored values, even those that the type would not accept.
+    pub(super) is_in_place: bool,
 }
 
 impl ColumnPair {
@@ -15,24 +17,13 @@ impl ColumnPair {
         self.source.declared_type == self.target.declared_type && !self.rejects_null()
     }
 
-    fn rejects_null(&self) -> bool {
+    pub(super) fn rejects_null(&self) -> bool {
         self.source.is_nullable && !self.target.is_nullable
     }
 
     /// Whether the target type holds every value as it is, so that any statement copies it exactly.
     pub(super) fn is_widened(&self) -> bool {
         self.has_wider_type() && !self.rejects_null()
-    }
-
-    /// Whether a server may make this change without copying the table.
-    pub(super) fn may_be_in_place(&self) -> bool {
-        let (from, to) = (&self.source, &self.target);
-        match (from.data_type.as_str(), to.data_type.as_str()) {
-            _ if from.declared_type == to.declared_type => true,
-            ("varchar", "varchar") => self.has_wider_type(),
-            ("varbinary", "varbinary") => sizes(from) <= sizes(to),
-            _ => self.appends_members(),
-        }
     }
 
     /// Whether an ENUM or SET only gains members at its end, so that every value keeps its number.
@@ -53,7 +44,7 @@ impl ColumnPair {
             }
             _ => holds_all_strings(from, to) || self.appends_members(),
         };
-        self.source.declared_type == self.target.declared_type || is_wider
+        self.is_in_place || from.declared_type == to.declared_type || is_wider
     }
 
     /// The condition for the values that any statement copies exactly. `None` if only ALTER TABLE can

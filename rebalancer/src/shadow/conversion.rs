@@ -10,7 +10,7 @@ use shardline_binlog::{Family, literal::quote_identifier as quoted, undo::Genera
 use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_model::{
     schema::SchemaSettings,
-    shadow::{CLOCK_FUNCTIONS, RowMapping},
+    shadow::{Algorithm, CLOCK_FUNCTIONS, RowMapping},
     sql::quote_string,
 };
 use shardline_syntax::ddl::{Column, ShownTable};
@@ -35,6 +35,33 @@ fn reads_clock(target: &TableSchema, mapping: &RowMapping) -> bool {
     added.any(|line| CLOCK_FUNCTIONS.iter().any(|name| line.contains(name)))
 }
 
+/// The source name of each column that becomes NOT NULL, and its old default, unless that is stored as an expression.
+fn null_defaults(source: &TableSchema, pairs: &[ColumnPair]) -> Vec<(String, String)> {
+    let shown = ShownTable::parse(&source.create);
+    let default = |ColumnPair { source, .. }: &ColumnPair| {
+        let is_blob = ["text", "blob"].iter().any(|it| source.data_type.ends_with(it));
+        let span =
+            shown.columns().find(|it| it.name == source.name && !is_blob)?.default_literal()?;
+        Some((source.name.clone(), shown.text[span].to_owned()))
+    };
+    pairs.iter().filter(|it| it.rejects_null()).filter_map(default).collect()
+}
+
+/// Whether the target has a new index on an expression or on a virtual column.
+fn indexes_new_expression(source: &TableSchema, target: &TableSchema) -> bool {
+    let is_stored = |name: &String| target.stored_columns().any(|it| it.name == *name);
+    let is_old = |name: &String| {
+        let [old, new] =
+            [source, target].map(|table| table.columns.iter().find(|it| it.name == *name));
+        old.zip(new).is_some_and(|(old, new)| old.expression == new.expression)
+    };
+    let old = ShownTable::parse(&source.create).keys();
+    ShownTable::parse(&target.create).keys().iter().any(|key| {
+        let mut computed = key.parts.iter().filter(|part| !is_stored(&part.0));
+        computed.any(|part| !old.contains(key) || !(part.0.is_empty() || is_old(&part.0)))
+    })
+}
+
 fn declare(name: &str, column: &ColumnSchema) -> String {
     let null = if column.is_nullable { "NULL" } else { "NOT NULL" };
     format!("{} {} {null}", quoted(name), column.declared_type)
@@ -51,8 +78,12 @@ pub(super) struct Conversion {
     pub(super) pairs: Vec<ColumnPair>,
     /// The stored generated columns that the server's ALTER TABLE would not compute again.
     pub(super) preserved: Vec<ColumnPair>,
-    /// Whether it may keep them although column types change, by altering the table in place.
-    pub(super) may_keep_stored: bool,
+    /// Whether it would alter the table in place.
+    is_in_place: bool,
+    /// In place and without a strict mode, it replaces NULL in these source columns with these defaults.
+    null_defaults: Vec<(String, String)>,
+    /// Whether it would compute and check nothing for the existing rows.
+    checks_nothing: bool,
     /// The stored generated columns that depend on the time zone.
     local: Vec<ColumnPair>,
     /// Such columns that the source lacks.
@@ -81,12 +112,13 @@ pub(super) struct Conversion {
 }
 
 impl Conversion {
-    /// `None` if a table lacks a column of the mapping.
+    /// `None` if a table lacks a column of the mapping. Without an `algorithm`, only a change that keeps
+    /// every value counts as in place.
     pub(super) fn new(
         source: &TableSchema,
         target: &TableSchema,
         mapping: &RowMapping,
-        mode: &str,
+        (mode, algorithm): (&str, Option<Algorithm>),
         settings: &SchemaSettings,
     ) -> Option<Self> {
         let setting = |name: &str| {
@@ -96,8 +128,9 @@ impl Conversion {
         let find = |table: &TableSchema, name: &str| {
             table.columns.iter().find(|it| it.name.to_lowercase() == name.to_lowercase()).cloned()
         };
+        let is_in_place = algorithm == Some(Algorithm::InPlace);
         let pair = |from: &str, to: &str| {
-            Some(ColumnPair { source: find(source, from)?, target: find(target, to)? })
+            Some(ColumnPair { source: find(source, from)?, target: find(target, to)?, is_in_place })
         };
         let pairs: Vec<_> =
             mapping.columns.iter().map(|(from, to)| pair(from, to)).collect::<Option<_>>()?;
@@ -107,12 +140,20 @@ impl Conversion {
             .map(|it| pair(&it.source, &it.target))
             .collect::<Option<_>>()?;
 
+        let is_strict = mode.contains("STRICT_");
+        let keeps_values = |it: &ColumnPair| {
+            it.source.declared_type == it.target.declared_type && (is_strict || !it.rejects_null())
+        };
+        let is_in_place = is_in_place || (algorithm.is_none() && pairs.iter().all(keeps_values));
+
         let stored = target.columns.iter().filter(|it| it.generated == Generated::Stored);
         let same = super::generated::same_stored(source, target, mapping);
         let kept = |column: &ColumnSchema| {
-            same.iter().find(|it| it.target.name == column.name && it.is_unchanged())
+            let pair = same.iter().find(|it| it.target.name == column.name)?;
+            Some(ColumnPair { is_in_place, ..pair.clone() })
+                .filter(|it| it.is_unchanged() || algorithm == Some(Algorithm::InPlace))
         };
-        let stored: Option<Vec<_>> = stored.map(|it| kept(it).cloned()).collect();
+        let stored: Option<Vec<_>> = stored.map(kept).collect();
         let local = super::generated::unchanged(source, &same);
         let adds_zero_date = mapping.constants.iter().any(|(name, value)| {
             value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
@@ -122,11 +163,21 @@ impl Conversion {
             local,
             reads_clock: reads_clock(target, mapping),
             computes: target.columns.len() > pairs.len(),
-            may_keep_stored: stored.is_some() && pairs.iter().all(ColumnPair::may_be_in_place),
+            is_in_place,
+            null_defaults: if is_in_place && !is_strict {
+                null_defaults(source, &pairs)
+            } else {
+                Vec::new()
+            },
+            checks_nothing: algorithm == Some(Algorithm::InPlace)
+                && !(is_strict && pairs.iter().any(ColumnPair::rejects_null))
+                && !indexes_new_expression(source, target)
+                && target
+                    .columns
+                    .iter()
+                    .all(|it| !it.has_default_expression || find(source, &it.name).is_some()),
             checks_dates: stored.is_none() || adds_zero_date,
-            preserved: stored
-                .filter(|_| pairs.iter().all(ColumnPair::is_unchanged))
-                .unwrap_or_default(),
+            preserved: stored.filter(|_| is_in_place).unwrap_or_default(),
             expression_checks: Vec::new(),
             checks_copied_dates: false,
             numbered: BTreeSet::new(),
@@ -169,7 +220,7 @@ impl Conversion {
     /// MySQL adds NOT NULL in place, which rejects a NULL. The stage is copied instead, which would
     /// give a TIMESTAMP the current time. So the INSERT into the target must get the NULL.
     pub(super) fn keep_nulls_if_in_place(&mut self) {
-        if self.is_in_place() {
+        if self.is_in_place && self.is_strict() {
             self.pairs.iter_mut().for_each(|it| it.target.is_nullable |= it.source.is_nullable);
         }
     }
@@ -177,7 +228,7 @@ impl Conversion {
     /// MariaDB's INSERT .. SELECT hides a string that a column's expression cannot read as a number, which
     /// its ALTER TABLE rejects. So the INSERT also returns the expressions that compute something new.
     pub(super) fn check_new_expressions(&mut self, source: &TableSchema, target: &TableSchema) {
-        if !self.is_strict() {
+        if !self.is_strict() || (self.checks_nothing && !self.checks_dates) {
             return;
         }
         let (old, new) = (ShownTable::parse(&source.create), ShownTable::parse(&target.create));
@@ -202,12 +253,6 @@ impl Conversion {
         // A sequence would lose a value for each row.
         let checked = checked.filter(|it| !it.contains("nextval("));
         self.expression_checks = checked.map(|it| format!("LENGTH({it})")).collect();
-    }
-
-    /// Whether the server's ALTER TABLE would change only nullability, which checks no dates.
-    fn is_in_place(&self) -> bool {
-        self.is_strict()
-            && self.pairs.iter().all(|it| it.source.declared_type == it.target.declared_type)
     }
 
     fn is_strict(&self) -> bool {
@@ -254,11 +299,11 @@ impl Conversion {
         self.settings(|_| false, LENIENT, self.key_zone()) + ", timestamp = DEFAULT"
     }
 
-    /// A new data type makes ALTER TABLE copy the table, and so check the dates of unchanged columns.
-    /// MariaDB does that only in the modes that reject zeros.
-    pub(super) fn check_copied_dates(&mut self, family: Family) {
+    /// An ALTER TABLE that copies the table checks the dates of unchanged columns. MariaDB does that only in
+    /// the modes that reject zeros.
+    pub(super) fn check_copied_dates(&mut self, family: Family, algorithm: Option<Algorithm>) {
         let has_new_type = self.pairs.iter().any(|it| it.source.data_type != it.target.data_type);
-        self.checks_copied_dates = has_new_type
+        self.checks_copied_dates = algorithm.map_or(has_new_type, |it| it == Algorithm::Copy)
             && self.is_strict()
             && (family == Family::Mysql || self.mode.contains("NO_ZERO_"));
     }
@@ -278,7 +323,12 @@ impl Conversion {
         if self.checks_copied_dates {
             return self.settings(keeps, "NO_AUTO_VALUE_ON_ZERO", zone) + &clock;
         }
-        self.settings(|mode| keeps(mode) && !mode.starts_with("NO_ZERO_"), LENIENT, zone) + &clock
+        // The verification finds any value that a lenient copy changes.
+        let is_check = |mode: &str| {
+            let is_strict = mode.starts_with("STRICT_") || mode == "TRADITIONAL";
+            mode.starts_with("NO_ZERO_") || (self.checks_nothing && is_strict)
+        };
+        self.settings(|mode| keeps(mode) && !is_check(mode), LENIENT, zone) + &clock
     }
 
     /// The settings under which a conversion fails as the client's statement would.
@@ -293,11 +343,27 @@ impl Conversion {
     /// Fills the stage with the converted rows of each `FROM .. WHERE` clause. Its columns have
     /// their names in the source.
     pub(super) fn stage(&self, sources: &[String], errors: Errors) -> Vec<String> {
-        let columns =
-            self.pairs.iter().map(|it| (declare(&it.source.name, &it.source), copied(&it.source)));
-        let mut statements = fill_stage(columns, sources);
+        // In place, no value is converted to another type.
+        let converted = |it: &ColumnPair| match it.is_in_place && !it.rejects_null() {
+            true => it.source.clone(),
+            false => it.target.clone(),
+        };
+        let column = |it: &ColumnPair| {
+            let declared = match it.is_in_place && it.rejects_null() {
+                true => &ColumnSchema { is_nullable: true, ..it.target.clone() },
+                false => &it.source,
+            };
+            (declare(&it.source.name, declared), copied(&it.source))
+        };
+        let mut statements =
+            fill_stage(self.pairs.iter().chain(&self.preserved).map(column), sources);
+        for (name, default) in &self.null_defaults {
+            let name = quoted(name);
+            statements.push(self.settings(|_| false, LENIENT, UTC));
+            statements.push(format!("UPDATE {STAGE} SET {name} = {default} WHERE {name} IS NULL"));
+        }
         statements.push(match errors {
-            Errors::Reported if self.is_in_place() => {
+            Errors::Reported if self.is_in_place => {
                 self.settings(|mode| !mode.starts_with("NO_ZERO_"), LENIENT, &self.zone)
             }
             Errors::Reported => self.client_settings(),
@@ -309,7 +375,8 @@ impl Conversion {
             Errors::Ignored => self.client_settings(),
         });
         statements.push(format!("SET timestamp = {}", self.timestamp));
-        statements.push(alter_stage(self.changed().map(|it| declare(&it.source.name, &it.target))));
+        statements
+            .push(alter_stage(self.changed().map(|it| declare(&it.source.name, &converted(it)))));
         statements.push(self.key_settings());
         statements
     }

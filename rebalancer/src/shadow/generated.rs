@@ -34,7 +34,11 @@ pub(super) fn same_stored(
         };
         if let Some(found) = target.columns.iter().find(is_same) {
             names.insert(column.name.to_lowercase(), found.name.clone());
-            pairs.push(ColumnPair { source: column.clone(), target: found.clone() });
+            pairs.push(ColumnPair {
+                source: column.clone(),
+                target: found.clone(),
+                is_in_place: false,
+            });
         }
     }
     pairs.retain(|it| it.source.generated == Generated::Stored);

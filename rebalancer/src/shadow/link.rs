@@ -27,12 +27,12 @@ use shardline_binlog::{
     literal::{self, quote_identifier},
     position::Position,
 };
-use shardline_codec::virtual_index::zone_dependent_indexes;
+use shardline_codec::{stopwords::Stopwords, virtual_index::zone_dependent_indexes};
 use shardline_model::{
     catalog::Catalog,
     id::ShardId,
     replay::is_unlogged,
-    shadow::{RowMapping, Version},
+    shadow::{Algorithm, RowMapping, Version},
     sql::quote_string,
     swap::INTERNAL_DATABASE,
 };
@@ -148,15 +148,27 @@ impl ShardLink {
         let (job, name) = (self.job.clone(), self.job.shadow.sql_name(Version::New));
         flow::transaction(&mut session, WHAT, &self.forget()).await?;
         session.one(WHAT, &format!("DROP TABLE IF EXISTS {name}")).await?;
-        session.one(WHAT, &format!("{LENIENT}CREATE TABLE {name} LIKE {}", job.sql_name())).await?;
+        // The ALTER TABLE replaces these stopwords with its session's wherever the server's own would.
+        let (database, table) = (&job.table.database, &job.table.name);
+        let live = session.read_table(database, table).await?.create;
+        let stopwords = Stopwords::read(&mut session, database, table, &live).await;
+        if let Some(list) = stopwords.as_ref().map(|it| &it.table).filter(|it| !it.is_empty()) {
+            let set = format!("SET innodb_ft_user_stopword_table = {}", quote_string(list));
+            // A server uses the built-in list once that table is gone.
+            let _ = session.one(WHAT, &set).await;
+        }
+        let create = format!("{LENIENT}CREATE TABLE {name} LIKE {}", job.sql_name());
+        for sql in Stopwords::around(stopwords.as_ref(), vec![create]) {
+            session.one(WHAT, &sql).await?;
+        }
         let settings = &job.settings;
         let database = settings.database.as_ref().unwrap_or(&job.table.database);
         session.one(WHAT, &format!("USE {}", quote_identifier(database))).await?;
         let variables =
             settings.variables.iter().map(|(name, value)| format!(", {name} = {value}"));
         let set = format!(
-            "SET sql_mode = DEFAULT, time_zone = DEFAULT, character_set_client = {}, \
-             collation_connection = {}{}",
+            "SET sql_mode = DEFAULT, time_zone = DEFAULT, innodb_ft_user_stopword_table = DEFAULT, \
+             character_set_client = {}, collation_connection = {}{}",
             quote_string(&settings.client),
             quote_string(&settings.collation),
             variables.collect::<String>()
@@ -250,11 +262,16 @@ impl ShardLink {
             read_conversion(&mut session, &job, &names, mapping, direction).await?;
         let receiving = session.read_table(&names[1].0, &names[1].1).await?;
         conversion.numbered = numbered_columns(&mut session, &receiving).await?;
-        session.one(WHAT, &copy_settings(&job, session.family())).await?;
+        session.one(WHAT, &copy_settings(&job, session.family(), direction)).await?;
         session.one(WHAT, &conversion.key_settings()).await?;
         if direction == Direction::Forward
             && !copied.done
-            && conversion.pairs.iter().all(|it| it.is_unchanged())
+            && job
+                .shadow
+                .algorithm()
+                .map_or(conversion.pairs.iter().all(|it| it.is_unchanged()), |it| {
+                    it == Algorithm::InPlace
+                })
         {
             check_expression_indexes(&mut session, &names).await?;
         }
@@ -503,13 +520,16 @@ async fn read_conversion(
     };
     let source = session.read_table(&names[0].0, &names[0].1).await?;
     let target = session.read_table(&names[1].0, &names[1].1).await?;
-    let mut conversion = Conversion::new(&source, &target, mapping, &mode, &job.settings)
-        .ok_or_else(|| MoveError::Row {
-            table: job.sql_name(),
-            reason: "a column is missing on this shard; cancel the job".to_owned(),
-        })?;
+    let algorithm = job.shadow.algorithm().filter(|_| direction == Direction::Forward);
+    let mut conversion =
+        Conversion::new(&source, &target, mapping, (&mode, algorithm), &job.settings).ok_or_else(
+            || MoveError::Row {
+                table: job.sql_name(),
+                reason: "a column is missing on this shard; cancel the job".to_owned(),
+            },
+        )?;
     if direction == Direction::Forward {
-        conversion.check_copied_dates(session.family());
+        conversion.check_copied_dates(session.family(), algorithm);
         match session.family() {
             Family::Mysql => conversion.keep_nulls_if_in_place(),
             Family::Mariadb => conversion.check_new_expressions(&source, &target),
@@ -551,15 +571,21 @@ fn affects_expressions(variable: &str) -> bool {
 }
 
 /// The settings that the copy needs beyond [`WRITING`].
-fn copy_settings(job: &ShadowJob, family: Family) -> String {
+fn copy_settings(job: &ShadowJob, family: Family, direction: Direction) -> String {
+    let is_in_place = job.shadow.algorithm() == Some(Algorithm::InPlace);
     let own = match family {
+        Family::Mariadb if is_in_place && direction == Direction::Forward => {
+            "check_constraint_checks = 0"
+        }
         Family::Mariadb => "check_constraint_checks = 1",
         Family::Mysql => "sql_require_primary_key = 0",
     };
     let variables = job.settings.variables.iter();
     let client: String = variables
         .filter(|(name, _)| {
-            affects_expressions(name) || name == "check_constraint_checks" || name.starts_with('@')
+            affects_expressions(name)
+                || (name == "check_constraint_checks" && !is_in_place)
+                || name.starts_with('@')
         })
         .map(|(name, value)| format!(", {name} = {value}"))
         .collect();

@@ -123,19 +123,6 @@ impl Verification {
                 }),
             );
         }
-        if replay.direction == Direction::Forward
-            && self.forward.preserved.is_empty()
-            && self.forward.may_keep_stored
-            && self.pass == Pass::Old
-        {
-            let key = || self.forward.identity.iter().map(|it| &it.source);
-            let columns = self.forward.local_columns().iter();
-            queries.extend(
-                columns.map(|it| {
-                    find_stale(&it.source, key(), (&rows(&self.old), &self.old.sql_name))
-                }),
-            );
-        }
         session.one(WHAT, &replay.sql.conversion.key_settings()).await?;
         for sql in queries {
             self.expect_no_rows(session, replay, job, &sql).await?;
@@ -203,8 +190,14 @@ impl Verification {
 
         let keys = job.shadow.forward.identity.iter().zip(&conversion.identity);
         let keys = keys.map(|(key, pair)| is_copy(key, &new_value(pair), &old_value(pair)));
-        let equal =
-            compared().map(|pair| is_identical(&pair.target, &old_value(pair), &new_value(pair)));
+        let equal = compared().map(|pair| {
+            let (old, new) = (old_value(pair), new_value(pair));
+            match pair.target.data_type.as_str() {
+                // Members may be spelled differently now.
+                "enum" | "set" if pair.is_in_place => format!("{old} + 0 <=> {new} + 0"),
+                _ => is_identical(&pair.target, &old, &new),
+            }
+        });
         let from = format!(
             "FROM {expected} AS o LEFT JOIN {} AS n ON {}",
             self.new.sql_name,
@@ -287,16 +280,18 @@ impl Verification {
     fn difference(&self, job: &ShadowJob, direction: Direction, key: &str) -> MoveError {
         let remedy = match direction {
             Direction::Reverse => "finish the job, and alter the table again",
-            Direction::Forward
-                if self.forward.preserved.is_empty()
-                    && (!self.forward.may_keep_stored
-                        || self.forward.local_columns().is_empty()) =>
-            {
-                "cancel the job and run the statement again; if this recurs, use LOCK=EXCLUSIVE"
-            }
-            Direction::Forward => {
+            Direction::Forward if !self.forward.preserved.is_empty() => {
                 "if its stored generated columns were computed in another time zone, run the \
                  statement in that zone, or with LOCK=EXCLUSIVE"
+            }
+            Direction::Forward
+                if self.forward.pairs.iter().any(|it| it.is_in_place && !it.is_unchanged()) =>
+            {
+                "if its value does not fit the new type, cancel the job, and use LOCK=EXCLUSIVE to \
+                 keep it or ALGORITHM=COPY to convert it"
+            }
+            Direction::Forward => {
+                "cancel the job and run the statement again; if this recurs, use LOCK=EXCLUSIVE"
             }
         };
         let reason = format!("row {key} of {} differs from its copy; {remedy}", job.sql_name());

@@ -22,6 +22,7 @@ mod replica_zones;
 mod replicas;
 mod resumed_restore;
 mod statements;
+mod stopwords;
 mod typed_values;
 mod virtual_indexes;
 mod wide_keys;

@@ -34,7 +34,29 @@ mod slow {
         let id = backup["id"].as_str().context("no id")?;
         let refusal =
             ends_with(&target, 1, &["restore", "start", id, "--from", &place, "--yes"]).await?;
-        ensure!(refusal.contains("cannot store some values of d.t"), "{refusal}");
+        ensure!(refusal.contains("cannot store some values of d.t in column v"), "{refusal}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_with_other_default_collations_restores_only_by_force() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE FUNCTION d.f() RETURNS INT RETURN LENGTH(CONVERT('a' USING utf8))",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let id = backup["id"].as_str().context("no id")?;
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        sql::run(&mut cluster.connect_shard("s1").await?, &["SET GLOBAL old_mode = ''"]).await?;
+
+        let refusal = ends_with(&cluster, 1, &["restore", "start", id]).await?;
+        ensure!(refusal.contains("FUNCTION d.f compares strings differently"), "{refusal}");
+        ensure!(sql::rows(&mut client, "SHOW DATABASES LIKE 'd'").await?.is_empty());
+        let restored = json(&cluster, &["restore", "start", id, "--force"]).await?;
+        ensure!(restored["notes"].to_string().contains("FUNCTION d.f"), "{restored}");
         Ok(())
     }
 

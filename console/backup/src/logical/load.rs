@@ -56,9 +56,10 @@ impl TableLoad {
     }
 
     /// Whether only a comparison can show that the rows are the backup's. Other differences are expected
-    /// of lost geometry values.
-    pub(super) fn is_doubtful(&self) -> bool {
-        self.warnings.is_any() && !self.has_lost_empty_geometry.load(Ordering::Relaxed)
+    /// of lost geometry values, and unless the backup's format `is_exact`.
+    pub(super) fn is_doubtful(&self, is_exact: bool) -> bool {
+        let may_differ = !is_exact || self.has_lost_empty_geometry.load(Ordering::Relaxed);
+        self.warnings.out_of_range(&self.entry).is_some() || (self.warnings.is_any() && !may_differ)
     }
 
     fn settings(&self, rows: &RowSettings) -> String {

@@ -31,6 +31,11 @@ impl LoadWarnings {
         self.0.lock().is_some()
     }
 
+    /// Returns a written column of the table for which a value was out of range.
+    pub(super) fn out_of_range(&self, entry: &TableEntry) -> Option<String> {
+        self.0.lock().iter().flatten().find(|it| entry.columns.contains(it)).cloned()
+    }
+
     /// Returns the note for the table `name`, whose rows differ from the backup's.
     ///
     /// # Errors
@@ -40,21 +45,28 @@ impl LoadWarnings {
         entry: &TableEntry,
         name: &str,
     ) -> Result<String, OperationError> {
-        let is_out_of_range = self.0.lock().iter().flatten().any(|it| entry.columns.contains(it));
-        if is_out_of_range || (entry.generated.is_empty() && !entry.history) {
+        let column = self.out_of_range(entry);
+        if column.is_some() || (entry.generated.is_empty() && !entry.history) {
+            let column = column.map(|it| format!(" in column {it}")).unwrap_or_default();
             let message = format!(
-                "the servers cannot store some values of {name}, such as a TIMESTAMP after 2038; restore it on \
-                 the server version that it is from"
+                "the servers cannot store some values of {name}{column}, and have changed them; do not \
+                 use the restored tables, and restore on the server version that the backup is from"
             );
             return Err(OperationError::failed("rows", message));
         }
+        // A server lists only a statement's first warnings.
+        let doubt = if self.is_any() {
+            ", or the servers have changed a value that they cannot store"
+        } else {
+            ""
+        };
         Ok(match entry.generated.join(", ") {
             none if none.is_empty() => {
-                format!("the rows or the row history of {name} differ from the backup")
+                format!("the rows or the row history of {name} differ from the backup{doubt}")
             }
             columns => format!(
                 "the servers computed other values than the backup has for the stored generated \
-                 columns of {name} ({columns}); they depend on a session setting or on the server version"
+                 columns of {name} ({columns}); they depend on a session setting or on the server version{doubt}"
             ),
         })
     }

@@ -3,6 +3,7 @@
 use super::checksum::RowChecksum;
 use serde::{Deserialize, Serialize};
 pub use shardline_codec::object::{DefinitionEntry, ObjectSettings};
+use shardline_codec::{default_collations::DefaultCollations, stopwords::Stopwords};
 use shardline_syntax::ddl::ShownTable;
 
 /// The current backup format version. Version 2 added encryption, and version 3 the accounts and
@@ -43,6 +44,12 @@ pub struct Manifest {
     /// Public keys that the rows are encrypted to; empty if the backup is not encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
+    /// Whether the shards ran MariaDB. Like the next field, it is stored with the server settings.
+    #[serde(skip)]
+    pub is_mariadb: bool,
+    /// The shards' default collations; none in the backups of earlier releases.
+    #[serde(skip)]
+    pub default_collations: DefaultCollations,
 }
 
 /// A database in a backup.
@@ -81,6 +88,9 @@ pub struct TableEntry {
     pub content: RowChecksum,
     /// The table's data files.
     pub parts: Vec<PartEntry>,
+    /// Those of its full-text indexes. They are stored with the server settings.
+    #[serde(skip)]
+    pub stopwords: Option<Stopwords>,
 }
 
 impl TableEntry {

@@ -18,6 +18,7 @@ use super::{
     orphans,
     progress::Progress,
     replace::{self, Replacement},
+    server_settings::stopword_notes,
     session::{Login, Session},
     store::StoredBackup,
     table_reader::TableReader,
@@ -122,6 +123,7 @@ pub async fn restore(
         }
     };
     notes.extend(checks::notes(target, manifest).await?);
+    notes.extend(stopword_notes(manifest, target).await?);
     progress.begin("checking foreign keys", 0);
     notes.extend(orphans::find(target, manifest, replaced).await?);
     notes.extend(losses(manifest).iter().map(|loss| format!("not in the backup: {loss}")));
@@ -200,12 +202,13 @@ async fn load_tables(
         }
         keep_order_of_unique_keys(entry);
         if entry.clause.as_ref().or(rule).is_some_and(|clause| !clause.starts_with(SINGLE)) {
-            alters.extend(declare_period(entry));
+            alters
+                .extend(declare_period(entry).into_iter().map(|it| (it, entry.stopwords.clone())));
         }
         let name = quote_qualified(&entry.database, &entry.name);
         let (create, indexes) = entry.definition().defer_fulltext_indexes(&name);
         entry.create = create;
-        alters.extend(indexes);
+        alters.extend(indexes.into_iter().map(|it| (it, entry.stopwords.clone())));
         if !kept.manifest.is_exact() {
             entry.create = shorten_damaged_defaults(&entry.create);
         }
@@ -223,7 +226,8 @@ async fn load_tables(
         Arc::new(loader(kept, &entries, target, checkpoint, is_resumed, progress).await?);
     let mut loaded = load.run_workers(workers).await;
     let unused = Vec::from_iter(entries.iter().filter_map(|it| {
-        it.definition().unused_virtual_columns(&quote_qualified(&it.database, &it.name))
+        let name = quote_qualified(&it.database, &it.name);
+        Some((it.definition().unused_virtual_columns(&name)?, &it.stopwords))
     }));
     let reloads = loaded
         .as_ref()
@@ -232,10 +236,10 @@ async fn load_tables(
     if reloads {
         // A later restore must not resume with these tables.
         Checkpoint::remove(target, &kept.manifest.id).await;
-        for columns in unused {
+        for (columns, stopwords) in unused {
             Session::open(&target.login).await?.run(&columns.drop).await?;
             // With a full-text index, MariaDB would compute the columns.
-            alters.insert(0, columns.add);
+            alters.insert(0, (columns.add, stopwords.clone()));
         }
         load = Arc::new(loader(kept, &entries, target, None, true, progress).await?);
         loaded = load.run_workers(workers).await;
@@ -248,12 +252,12 @@ async fn load_tables(
     notes.extend(load.tables.iter().zip(&kept.manifest.tables).filter(|(it, _)| it.has_lost_empty_geometry.load(Ordering::Relaxed)).map(|(_, it)| {
         format!("{} had empty geometry values in a nullable column, which no statement can write; they are now NULL", it.full_name())
     }));
-    for alter in alters {
+    for (alter, stopwords) in alters {
         let mut session = Session::open(&target.login).await?;
         if session.is_mariadb().await? {
             session.run("SET system_versioning_alter_history = KEEP").await?;
         }
-        session.run(&alter).await?;
+        session.run_with_stopwords(&alter, stopwords.as_ref()).await?;
     }
     for entry in entries.iter().filter(|it| it.definition().is_sequence) {
         counters::define_sequence(target, &entry.database, &entry.name).await?;
@@ -276,7 +280,7 @@ async fn load_tables(
     {
         let name = original.full_name();
         notes.extend(zones::index_notes(target, &entry, &name).await?);
-        if entry.generated.is_empty() && !(kept.manifest.is_exact() && loaded.is_doubtful()) {
+        if entry.generated.is_empty() && !loaded.is_doubtful(kept.manifest.is_exact()) {
             continue;
         }
         let one =
@@ -431,12 +435,14 @@ async fn create_table(
     table: &TableEntry,
     create: &str,
 ) -> Result<Vec<String>, OperationError> {
-    match session.run(create).await {
+    match session.run_with_stopwords(create, table.stopwords.as_ref()).await {
         Err(error) if foreign_keys::is_malformed(&error) => {}
         created => return created.map(|()| Vec::new()),
     }
     let shown = ShownTable::parse(create);
-    session.run(&shown.without(Element::is_foreign_key)).await?;
+    session
+        .run_with_stopwords(&shown.without(Element::is_foreign_key), table.stopwords.as_ref())
+        .await?;
     let keys = shown.lines(Element::is_foreign_key);
     foreign_keys::add(session, &quote_qualified(&table.database, &table.name), &keys).await
 }

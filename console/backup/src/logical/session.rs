@@ -10,6 +10,7 @@ use shardline_base::chain;
 use shardline_codec::{
     Query, ReadError,
     definition::{TableSchema, keeping_defaults, read_table},
+    stopwords::Stopwords,
 };
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
@@ -194,6 +195,19 @@ impl Session {
             ran.and(self.run_with_timeout(after.as_bytes()).await)
         };
         Box::pin(ran).await.map_err(|error| failed(sql, &chain(&error)))
+    }
+
+    /// Runs a statement that may build full-text indexes.
+    pub(super) async fn run_with_stopwords(
+        &mut self,
+        sql: &str,
+        stopwords: Option<&Stopwords>,
+    ) -> Result<(), OperationError> {
+        let mut ran = Ok(());
+        for sql in Stopwords::around(stopwords, vec![sql.to_owned()]) {
+            ran = ran.and(self.run(&sql).await);
+        }
+        ran
     }
 
     /// Runs an `ALTER TABLE` that keeps the table's defaults.

@@ -210,8 +210,7 @@ impl Store {
         if seal.trim_ascii() != to_hex(&Sha256::digest(&text)).as_bytes() {
             return Err(damaged("checksum mismatch".to_owned()));
         }
-        let manifest: Manifest =
-            serde_json::from_slice(&text).map_err(|error| damaged(error.to_string()))?;
+        let manifest = Manifest::from_json(&text).map_err(|error| damaged(error.to_string()))?;
         let (place, room) = (self.place.clone(), self.room.clone());
         Ok(StoredBackup { place, room, manifest, identities: Identities::default() })
     }
@@ -258,7 +257,8 @@ impl DraftBackup {
     /// # Errors
     /// The location is not writable.
     pub async fn finish(mut self, manifest: &Manifest) -> Result<(), OperationError> {
-        let text = serde_json::to_vec_pretty(manifest)
+        let text = manifest
+            .to_json()
             .map_err(|error| OperationError::failed("manifest", error.to_string()))?;
         let seal = to_hex(&Sha256::digest(&text)).into_bytes();
         match &self.place {

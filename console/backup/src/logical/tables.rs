@@ -12,6 +12,7 @@ use futures_util::future::try_join_all;
 use shardline_admin::error::OperationError;
 use shardline_binlog::undo::Generated;
 use shardline_codec::definition::TableSchema;
+use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     global_index::GlobalIndex,
@@ -50,6 +51,7 @@ pub(super) async fn read(
         let unique = catalog.unique_global_indexes(table.id).map(AsRef::as_ref);
         let written = table.columns.iter().filter(|column| !column.generated);
         let mut entry = TableEntry {
+            stopwords: Stopwords::read(server, &database, &name, &schema.create).await,
             database,
             name,
             create: shardline_ddl::unique::shown(&schema.create, unique),

@@ -6,6 +6,7 @@ use super::{
     manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry, TableEntry},
     part::PartWriter,
     progress::Progress,
+    server_settings::default_collations,
     session::Session,
     slice::{SliceQueue, TableSize},
     snapshot::ConsistentSnapshot,
@@ -87,6 +88,10 @@ pub async fn take(
     let mut servers = source.servers(&catalog).await?;
     manifest.tables = tables::read(source, &mut servers, &catalog, &manifest).await?;
     manifest.definitions = definitions::read(&mut servers, &catalog, &manifest).await?;
+    if let Some(server) = servers.values_mut().next() {
+        manifest.is_mariadb = server.is_mariadb().await?;
+        manifest.default_collations = default_collations(server).await?;
+    }
     for server in servers.into_values() {
         server.close().await;
     }
@@ -169,12 +174,10 @@ fn build_manifest(
         databases: names
             .map(|name| DatabaseEntry { name: name.clone(), create: String::new() })
             .collect(),
-        tables: Vec::new(),
-        definitions: Vec::new(),
         rules: catalog.rules.iter().map(rule).collect(),
         users: catalog.users.keys().cloned().collect(),
-        configuration: None,
         recipients: wanted.recipients.texts(),
+        ..Manifest::default()
     })
 }
 

@@ -74,7 +74,13 @@ pub async fn dump_time_zones(
         let schema = control.table("mysql", name).await?;
         sink.execute(format!("TRUNCATE TABLE {}", schema.qualified()).as_bytes()).await?;
         reader.rows("BEGIN").await?;
-        let table = Table { schema, is_versioned: false, needs_lock: false, rows: Rows::All };
+        let table = Table {
+            schema,
+            stopwords: None,
+            is_versioned: false,
+            needs_lock: false,
+            rows: Rows::All,
+        };
         dump_table(&table, &mut reader, &mut control, sink).await?;
     }
     Ok(())

@@ -8,6 +8,7 @@ use crate::engines::{REMOTE_ENGINES, needs_ascending_ids};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
+use shardline_codec::stopwords::Stopwords;
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::Catalog,
@@ -29,6 +30,7 @@ pub(super) struct Schema {
 
 pub(super) struct Table {
     pub(super) schema: TableSchema,
+    pub(super) stopwords: Option<Stopwords>,
     pub(super) is_versioned: bool,
     /// Whether its engine has no snapshots, so that writes must wait until it has been read.
     pub(super) needs_lock: bool,
@@ -86,8 +88,16 @@ impl Schema {
         let order = "table_type <> 'SEQUENCE', 1, 2";
         for [database, name, kind, engine] in list(source, columns, "tables", order).await? {
             if kind != "VIEW" && kind != "TEMPORARY" {
+                let schema = source.table(&database, &name).await?;
                 tables.push(Table {
-                    schema: source.table(&database, &name).await?,
+                    stopwords: Stopwords::read(
+                        &mut source.connection,
+                        &database,
+                        &name,
+                        &schema.create,
+                    )
+                    .await,
+                    schema,
                     is_versioned: kind == "SYSTEM VERSIONED",
                     needs_lock: engine != "INNODB" && !REMOTE_ENGINES.contains(&engine.as_str()),
                     rows: if REMOTE_ENGINES.contains(&engine.as_str()) {
@@ -118,13 +128,14 @@ impl Schema {
 
     /// The statements that create the databases and the empty tables.
     pub(super) fn create_tables(&self, family: Family) -> Vec<String> {
-        let tables = self.children_first();
+        let ordered = self.children_first();
+        let tables = Vec::from_iter(ordered.iter().map(|it| &it.schema));
         let deferred = match family {
             Family::Mariadb => Vec::new(),
             Family::Mysql => mismatched_keys::find(&tables),
         };
         let mut statements = self.databases.clone();
-        for table in tables {
+        for Table { schema: table, stopwords, .. } in ordered {
             let mut create = without_inherited_collations(&defer_indexes(table).0);
             for key in deferred.iter().filter(|key| std::ptr::eq(key.child, table)) {
                 let shown = ShownTable::parse(&create);
@@ -135,7 +146,8 @@ impl Schema {
             }
             statements.push(format!("USE {}", quote_identifier(&table.database)));
             let (create, rename) = ShownTable::parse(&create).defer_long_name(&table.name);
-            statements.extend(with_required_mode(create, family));
+            let create = with_required_mode(create, family);
+            statements.extend(Stopwords::around(stopwords.as_ref(), create));
             statements.extend(rename);
         }
         statements.extend(deferred.iter().flat_map(|key| key.statements()));
@@ -144,18 +156,22 @@ impl Schema {
 
     /// The statements that add the indexes which must follow the rows.
     pub(super) fn add_indexes(&self) -> Vec<String> {
-        self.tables.iter().flat_map(|it| defer_indexes(&it.schema).1).collect()
+        let add =
+            |it: &Table| Stopwords::around(it.stopwords.as_ref(), defer_indexes(&it.schema).1);
+        self.tables.iter().flat_map(add).collect()
     }
 
     /// Orders each table before those that it references, as far as cycles allow. MariaDB keeps a
     /// foreign key that no longer fits its parent, but creates one only while the parent is missing.
-    fn children_first(&self) -> Vec<&TableSchema> {
-        let mut remaining: Vec<_> = self.tables.iter().map(|it| &it.schema).collect();
+    fn children_first(&self) -> Vec<&Table> {
+        let mut remaining = Vec::from_iter(&self.tables);
         let mut ordered = Vec::new();
         while !remaining.is_empty() {
-            let parents: BTreeSet<_> = remaining.iter().flat_map(|it| parents_of(it)).collect();
+            let parents: BTreeSet<_> =
+                remaining.iter().flat_map(|it| parents_of(&it.schema)).collect();
             let before = ordered.len();
-            ordered.extend(remaining.extract_if(.., |it| !parents.contains(&it.qualified())));
+            ordered
+                .extend(remaining.extract_if(.., |it| !parents.contains(&it.schema.qualified())));
             if ordered.len() == before {
                 ordered.append(&mut remaining);
             }

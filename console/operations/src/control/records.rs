@@ -136,6 +136,11 @@ mod tests {
         let plain =
             Logged::Statement { sql: b"ALTER TABLE t FORCE\n".to_vec(), user: Default::default() };
         let Logged::Statement { sql, .. } = plain.inexact() else { panic!("no statement") };
+        let marks =
+            [shardline_model::shadow::Algorithm::InPlace, shardline_model::shadow::Algorithm::Copy]
+                .map(|it| it.mark())
+                .concat();
+        layout::check("shadow-algorithm", 1, &String::from_utf8_lossy(&marks));
         layout::check("inexact-statement", 1, &String::from_utf8_lossy(&sql));
     }
 }

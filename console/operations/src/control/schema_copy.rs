@@ -7,6 +7,7 @@ use shardline_backup::logical::{
     objects::{self, KINDS, list_sql},
     session::Session,
 };
+use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableKind},
     sql::{quote_identifier, quote_qualified},
@@ -109,7 +110,8 @@ pub(crate) async fn copy_table(
     }
     target.run(&format!("USE {}", quote_identifier(database))).await?;
     let (create, rename) = ShownTable::parse(&create).defer_long_name(name);
-    for sql in [create].into_iter().chain(rename) {
+    let stopwords = Stopwords::read(source, database, name, &table.create).await;
+    for sql in Stopwords::around(stopwords.as_ref(), vec![create]).into_iter().chain(rename) {
         target.run(&sql).await?;
     }
     Ok(table.comparable_definition())

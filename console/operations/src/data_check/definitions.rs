@@ -11,6 +11,7 @@ use shardline_backup::logical::{
     objects::{self, list_sql},
     session::Session,
 };
+use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
     id::ShardId,
@@ -140,7 +141,10 @@ impl<'a> Definitions<'a> {
         let mut tables = BTreeMap::new();
         for database in databases.keys() {
             for name in session.texts(&list_sql("TABLE", database)).await?.concat() {
-                let lines = session.read_table(database, &name).await?.comparable_lines();
+                let table = session.read_table(database, &name).await?;
+                let stopwords = Stopwords::read(&mut session, database, &name, &table.create).await;
+                let mut lines = table.comparable_lines();
+                lines.extend(stopwords.map(|it| format!("full-text indexes with {it}")));
                 tables.insert((database.clone(), name), lines);
             }
         }

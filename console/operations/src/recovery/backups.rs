@@ -355,7 +355,8 @@ impl Recovery {
     async fn differing_copies(&self, manifest: &Manifest) -> Vec<String> {
         let databases = Vec::from_iter(manifest.databases.iter().map(|it| it.name.clone()));
         let differing = self.control.compare_broadcast_copies(&databases).await.into_iter();
-        let part = "rows that differ between its copies; run `shardline inspect data check`";
+        let part =
+            "its copies differ, and the backup has only one; run `shardline inspect data check`";
         bounded(differing.map(|it| format!("{}.{} ({part})", it.database, it.name)).collect())
     }
 

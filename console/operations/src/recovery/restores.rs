@@ -19,6 +19,7 @@ use shardline_backup::logical::{
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
     restore::{has_programs, nonempty_databases, restore},
     selection::select,
+    server_settings::CollationChanges,
     store,
     target::Target,
 };
@@ -54,6 +55,9 @@ pub struct RestoreRequest {
     pub tables: Vec<String>,
     /// Another name for the one table in `tables`. It then has no foreign keys or triggers.
     pub rename: Option<String>,
+    /// Restore definitions even if the servers' default collations change what they compute.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// A preview of a restore.
@@ -247,6 +251,7 @@ impl Recovery {
         let plan = self.build_restore_plan(&kept, request).await?;
         if request.dry_run {
             self.check_restore(&kept, request, &plan)?;
+            collation_notes(&kept, &self.target(self.own_login()?), request).await?;
         }
         Ok(plan)
     }
@@ -369,6 +374,7 @@ impl Recovery {
         let RestoreTask { plan, kept, target, workers, request } = work;
         let begun = Instant::now();
         let restored = async {
+            let mut notes = collation_notes(&kept, &target, &request).await?;
             refuse_damaged(&kept, workers, &running.control.progress).await?;
             for name in plan.leftover.iter().filter(|_| !request.overwrite) {
                 let source = self
@@ -389,8 +395,9 @@ impl Recovery {
             view.databases.retain(|name| !plan.occupied.contains(name));
             self.put_task_record(&view).await?;
             let replaced = [&plan.occupied[..], &plan.leftover].concat();
-            let mut notes =
-                restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
+            notes.extend(
+                restore(&kept, &target, &replaced, workers, &running.control.progress).await?,
+            );
             Box::pin(self.control.record_all_counters()).await;
             self.control.update_restored_tables(&self.control.catalog()).await;
             if request.configuration {
@@ -426,6 +433,19 @@ struct RestoreTask {
 
 fn work_name(id: &str) -> String {
     format!("restore {id}")
+}
+
+/// Names the objects whose collation would change, or fails for them.
+async fn collation_notes(
+    kept: &store::StoredBackup,
+    target: &Target,
+    request: &RestoreRequest,
+) -> Result<Vec<String>, OperationError> {
+    let changes = CollationChanges::find(&kept.manifest, target).await?;
+    if !request.force {
+        changes.refuse_avoidable()?;
+    }
+    Ok(changes.notes)
 }
 
 async fn refuse_damaged(

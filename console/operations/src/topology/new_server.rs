@@ -4,6 +4,7 @@
 use super::Topology;
 use crate::control::schema_copy;
 use shardline_admin::{error::OperationError, server::Server};
+use shardline_codec::default_collations::{ChangedDefault, DefaultCollations};
 use shardline_meta_client::generation::ClusterIdentity;
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
@@ -92,21 +93,18 @@ pub(super) async fn refuse_other_collations(
     new: &mut Server,
     existing: &mut Server,
 ) -> Result<(), OperationError> {
-    for charset in ["utf8", "utf8mb3", "utf8mb4", "ucs2", "utf16", "utf32"] {
-        let query = format!(
-            "SELECT REPLACE(COLLATION(CONVERT(_latin1'' USING {charset})), 'utf8_', 'utf8mb3_')"
-        );
-        let own = new.texts(&query).await?.concat().concat();
-        let expected = existing.texts(&query).await?.concat().concat();
-        if own != expected {
-            let message = format!(
-                "the new server's default collation of {charset} is {own}, but the cluster's is {expected}"
-            );
-            return Err(OperationError::precondition("collation", message)
-                .hint("use the shards' server version, or start it with their character_set_collations and old_mode"));
-        }
-    }
-    Ok(())
+    let query = DefaultCollations::query();
+    let own = DefaultCollations::of_rows(&new.texts(&query).await?);
+    let expected = DefaultCollations::of_rows(&existing.texts(&query).await?);
+    let Some((charset, ChangedDefault { old, new })) = expected.changes(&own).0.pop_last() else {
+        return Ok(());
+    };
+    let message = format!(
+        "the new server's default collation of {charset} is {new}, but the cluster's is {old}"
+    );
+    Err(OperationError::precondition("collation", message).hint(
+        "use the shards' server version, or start it with their character_set_collations and old_mode",
+    ))
 }
 
 impl Topology {

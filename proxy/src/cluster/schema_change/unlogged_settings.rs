@@ -52,14 +52,17 @@ pub(crate) fn with_substituted_engine(
     Ok(with_enforced_engine(sql, mode, &engine).unwrap_or_else(|| sql.to_vec()))
 }
 
-/// Returns a warning if the statement builds a full-text index with the session's own stopwords.
+/// The session's own stopword settings, as assignments.
+pub(crate) fn stopword_settings(state: &SessionState) -> Vec<String> {
+    let names = ["innodb_ft_enable_stopword", "innodb_ft_user_stopword_table"].into_iter();
+    names.filter_map(|name| Some(format!("{name} = {}", state.variable(name)?.as_str()))).collect()
+}
+
+/// Returns a warning if the statement builds a full-text index with those.
 pub(crate) fn stopword_warning(state: &SessionState, sql: &[u8]) -> Option<String> {
-    let mut names = ["innodb_ft_enable_stopword", "innodb_ft_user_stopword_table"].into_iter();
-    let name = names.find(|it| state.variable(it).is_some() && has_word(sql, "FULLTEXT"))?;
-    Some(format!(
-        "Replicas, restores and table rebuilds use the servers' {name}, not this session's; \
-         set it on every server"
-    ))
+    let text =
+        "Replicas use the servers' stopword settings, not this session's; set them on every server";
+    (!stopword_settings(state).is_empty() && has_word(sql, "FULLTEXT")).then(|| text.to_owned())
 }
 
 /// The warning for a table whose values or index entries MariaDB's replication may change.

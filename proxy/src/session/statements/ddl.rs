@@ -1,6 +1,7 @@
 //! Schema changes. A statement is analyzed, dry-run on an empty table and registered in the
 //! catalog; a cluster job then applies it on the shards. Modules are listed in reading order.
 
+mod algorithm;
 mod alter_table;
 mod create_table;
 mod history_partitions;

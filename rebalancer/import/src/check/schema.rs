@@ -97,7 +97,7 @@ pub(super) async fn check(
             }
         }
         report_damaged_defaults(&name, &table.create, report);
-        if let Some(change) = dialect.changed_in_table(&table.create) {
+        if let Some(change) = dialect.changed_defaults.in_table(&table.create) {
             report_collation(&format!("table {name}"), &change, dialect, report);
         }
         let declared = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before);
@@ -316,7 +316,7 @@ fn report_collation(object: &str, change: &str, dialect: &Dialect, report: &mut 
         severity,
         "character_set",
         message,
-        format!("First {}.", crate::default_collations::REMEDY),
+        format!("First {}.", crate::dialect::COLLATION_REMEDY),
     );
 }
 
@@ -432,7 +432,7 @@ async fn check_objects(
                 );
             }
             report_second_codes(&object, report);
-            if let Some(change) = dialect.changed_in_program(&object) {
+            if let Some(change) = dialect.changed_defaults.in_program(&object.definition) {
                 report_collation(&format!("{word} {name}"), &change, dialect, report);
             }
             if !settings.follows_only && reads_client_account(&object) {

@@ -8,6 +8,10 @@ use shardline_model::sql::quote_identifier;
 const NAME_CHARS_MAX: usize = 64;
 const SHORT_NAME: &str = "_shardline_new";
 
+fn is_fulltext(element: &Element) -> bool {
+    element.index().is_some_and(|it| it.kind == IndexKind::FullText)
+}
+
 /// An enforced `CHECK` constraint whose result depends on the session's time zone.
 #[derive(Debug)]
 pub struct ZoneDependentCheck<'a> {
@@ -101,14 +105,17 @@ impl<'a> ShownTable<'a> {
         (create, Some(format!("RENAME TABLE {SHORT_NAME} TO {}", quote_identifier(table))))
     }
 
+    /// Whether it has a full-text index.
+    pub fn has_fulltext_index(&self) -> bool {
+        self.elements.iter().any(is_fulltext)
+    }
+
     /// Splits off the full-text indexes of a table that declares `FTS_DOC_ID`, because InnoDB then
     /// accepts only rising ids. Returns the rest, and the statements that add them to `table`.
     pub fn defer_fulltext_indexes(&self, table: &str) -> (String, Vec<String>) {
         if self.columns().all(|it| it.name != "FTS_DOC_ID") {
             return (self.text.to_owned(), Vec::new());
         }
-        let is_fulltext =
-            |it: &Element| it.index().is_some_and(|it| it.kind == IndexKind::FullText);
         let add = |line| format!("ALTER TABLE {table} ADD {line}{}", self.kept_defaults());
         (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
     }

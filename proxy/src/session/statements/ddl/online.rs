@@ -1,7 +1,7 @@
 //! Chooses how an ALTER TABLE runs: on the servers without a hold, on the servers under a hold if
 //! that is brief, or as a job that fills a shadow table.
 
-use super::{dry_run, reattachment::broken_key, replay_safety::forbid_replay};
+use super::{algorithm, dry_run, reattachment::broken_key, replay_safety::forbid_replay};
 use crate::{
     cluster::{context::Shared, schema::name_of, schema_change::row_probe::has_more_rows},
     error::{SqlError, failure::Failure},
@@ -172,7 +172,11 @@ impl Alteration<'_> {
     ) -> Result<(), Failure> {
         let table = self.changes.old.table;
         let reason = match self.shadow(exec, wanted).await? {
-            Ok(shadow) => {
+            Ok(mut shadow) => {
+                let KeyChanges { catalog, clauses, .. } = self.changes;
+                let (name, asked) = (name_of(table), clauses.algorithm.as_deref());
+                let algorithm = algorithm::of_server(exec, catalog, &name, &wanted.forward, asked);
+                shadow.alter.splice(0..0, Box::pin(algorithm).await?.mark().to_vec());
                 wanted.changes.push(self.constraints(self.changes.new));
                 let locks = ["SHARED", "EXCLUSIVE"].iter().any(|it| self.changes.clauses.locks(it));
                 wanted.blocks_writes = locks.then(|| name_of(table));

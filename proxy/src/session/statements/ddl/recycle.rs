@@ -1,6 +1,7 @@
 //! The recycle bin's side of DROP TABLE and TRUNCATE, and the restore of a table from it.
 
 use super::{admin, online::has_rows, prepare::first_shard, reattachment, rebuild_zone::Rebuild};
+use crate::cluster::schema_change::unlogged_settings::stopword_settings;
 use crate::{
     cluster::{
         context::Shared,
@@ -115,6 +116,11 @@ pub(super) async fn keep_rows(
         .await?;
         let checks = checks_of_rebuild(table, &stored.definition, &stored.attachments);
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
+        if let Some(swap) = &mut wanted.swap {
+            // TRUNCATE TABLE gives the empty table the stopwords of its session.
+            let settings = stopword_settings(&exec.state).into_iter();
+            swap.forward.splice(0..0, settings.map(|it| SwapStep::new(format!("SET {it}"))));
+        }
         // MySQL locks a key's parent to drop or add the key.
         if !exec.mode.is_mariadb() {
             let parents = table.foreign_keys().iter().filter_map(|key| catalog.parent_of(key));

@@ -1,79 +1,101 @@
 //! Finds definitions that name a character set without a collation. No server records which one they
-//! got, so they compare strings differently on a server with another default.
+//! got, so they compare strings differently on a server with another default. No I/O.
 
-use crate::{
-    dialect::{Dialect, tokens},
-    error::Result,
-    objects::Object,
-    server::Server,
-};
-use shardline_router::lexer::{Lexer, TokenKind, Tokens, literal::unquote};
+use crate::object::DefinitionEntry;
+use serde::{Deserialize, Serialize};
+use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
 use std::collections::BTreeMap;
 
 /// The character sets whose default collation depends on the version or on settings.
 const CHARSETS: [&str; 5] = ["utf8mb4", "utf8mb3", "ucs2", "utf16", "utf32"];
 /// The name that stands for utf8mb3 or utf8mb4, depending on MariaDB's `old_mode`.
 const ALIAS: &str = "utf8";
-pub(crate) const REMEDY: &str = "name the collation in its definition, or give the shards the source's default \
-     (character_set_collations on MariaDB 11)";
 
-/// The default collations of a character set on the origin and on the target.
+/// A server's default collations, by the name of the character set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultCollations(BTreeMap<String, String>);
+
+/// The default collations of a character set on the source and on the target of a copy.
 #[derive(Clone, Debug)]
-pub(crate) struct ChangedDefault {
-    old: String,
-    new: String,
+pub struct ChangedDefault {
+    /// The source's.
+    pub old: String,
+    /// The target's.
+    pub new: String,
 }
 
-/// By character set.
-pub(crate) type ChangedDefaults = BTreeMap<&'static str, ChangedDefault>;
+/// Those that differ, by the name of the character set.
+#[derive(Clone, Debug, Default)]
+pub struct ChangedDefaults(pub BTreeMap<String, ChangedDefault>);
 
-pub(crate) async fn read(origin: &mut Server, target: &mut Server) -> Result<ChangedDefaults> {
-    let mut changed = ChangedDefaults::new();
-    for charset in CHARSETS {
-        let sql = format!("SELECT COLLATION(CONVERT(_latin1'' USING {charset}))");
-        let old = origin.value(&sql).await?.replace("utf8_", "utf8mb3_");
-        let new = target.value(&sql).await?.replace("utf8_", "utf8mb3_");
-        if old != new {
-            changed.insert(charset, ChangedDefault { old, new });
-        }
+impl DefaultCollations {
+    /// The query whose rows [`Self::of_rows`] takes.
+    pub fn query() -> String {
+        let select = |name| format!("SELECT '{name}', COLLATION(CONVERT(_latin1'' USING {name}))");
+        Vec::from_iter(CHARSETS.into_iter().chain([ALIAS]).map(select)).join(" UNION ALL ")
     }
 
-    let sql = "SELECT IF(CHARSET(CONVERT(_latin1'' USING utf8)) = 'utf8mb4', 'utf8mb4', 'utf8mb3')";
-    let (old, new) = (origin.value(sql).await?, target.value(sql).await?);
-    changed.extend((old != new).then_some((ALIAS, ChangedDefault { old, new })));
-    Ok(changed)
+    /// Reads the result of [`Self::query`].
+    pub fn of_rows(rows: &[impl AsRef<[String]>]) -> Self {
+        let entries = rows.iter().filter_map(|row| match row.as_ref() {
+            [charset, name] => Some((charset.clone(), name.replace("utf8_", "utf8mb3_"))),
+            _ => None,
+        });
+        Self(entries.collect())
+    }
+
+    /// Returns those that `target` does not share.
+    pub fn changes(&self, target: &Self) -> ChangedDefaults {
+        let changed = self.0.iter().filter_map(|(charset, old)| {
+            let new = target.0.get(charset).filter(|new| *new != old)?.clone();
+            Some((charset.clone(), ChangedDefault { old: old.clone(), new }))
+        });
+        ChangedDefaults(changed.collect())
+    }
 }
 
-impl Dialect {
+impl ChangedDefaults {
     /// Describes the first collation that would change in an expression of a table. Those of its
     /// columns are copied.
-    pub(crate) fn changed_in_table(&self, create: &str) -> Option<String> {
-        self.describe_change(&tokens(create.as_bytes(), "")?, 2)
+    pub fn in_table(&self, create: &str) -> Option<String> {
+        self.describe(&tokens(create.as_bytes(), "")?, 2)
     }
 
     /// The same for a view or a stored program.
-    pub(crate) fn changed_in_program(&self, object: &Object) -> Option<String> {
-        let tokens = tokens(object.definition.create.as_bytes(), object.sql_mode())?;
+    pub fn in_program(&self, object: &DefinitionEntry) -> Option<String> {
+        let sql_mode = object.settings.as_ref().map_or("", |it| &it.sql_mode);
+        let tokens = tokens(object.create.as_bytes(), sql_mode)?;
         let is_alias = |at: usize| {
             let name = tokens.text(at).split(|it| *it == b'_').find(|it| !it.is_empty());
             name.is_some_and(|it| it.eq_ignore_ascii_case(ALIAS.as_bytes()))
         };
-        match self.changed_defaults.get(ALIAS).filter(|_| (0..tokens.len()).any(is_alias)) {
-            Some(ChangedDefault { old, new }) => Some(format!(
+        let alias = self.0.get(ALIAS).map(|it| [&it.old, &it.new].map(|name| charset_of(name)));
+        match alias.filter(|[old, new]| old != new && (0..tokens.len()).any(is_alias)) {
+            Some([old, new]) => Some(format!(
                 "it names {ALIAS}, which the shards' old_mode makes {new} instead of {old}"
             )),
-            None => self.describe_change(&tokens, 0),
+            None => self.describe(&tokens, 0),
         }
     }
 
-    fn describe_change(&self, tokens: &Tokens<'_>, depth_min: usize) -> Option<String> {
+    fn describe(&self, tokens: &Tokens<'_>, depth_min: usize) -> Option<String> {
         uncollated(tokens, depth_min).into_iter().find_map(|charset| {
-            let ChangedDefault { old, new } = self.changed_defaults.get(charset)?;
+            let ChangedDefault { old, new } = self.0.get(charset)?;
             Some(format!(
                 "it names {charset} without a collation, so it would use {new} instead of {old}"
             ))
         })
     }
+}
+
+fn charset_of(collation: &str) -> &str {
+    collation.split('_').next().unwrap_or_default()
+}
+
+/// Tokenizes a statement that a server has accepted, including all its executable comments.
+pub fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
+    let mode = SqlMode::parse(sql_mode).unwrap_or_default();
+    Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
 }
 
 /// Returns the character sets of types, conversions and strings that have no collation, within at least
@@ -97,7 +119,19 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
             || (is_closed && has_collation(at + 2));
         if depth >= depth_min {
             let has_length = tokens.kind(at + 1) == Some(TokenKind::LeftParen);
-            let is_national = is_any(at, &["NCHAR", "NVARCHAR"]) || is_any(at - 1, &["NATIONAL"]);
+            // These words are not reserved. As a type or its attribute, each follows a name or a length.
+            let is_in_type =
+                (matches!(tokens.kind(at - 1), Some(TokenKind::Word | TokenKind::RightParen))
+                    || tokens.text(at - 1).starts_with(b"`"))
+                    && !is_any(
+                        at - 1,
+                        &[
+                            "SELECT", "WHERE", "AND", "OR", "SET", "BY", "INTO", "FROM", "DECLARE",
+                            "IF",
+                        ],
+                    );
+            let is_national = (is_in_type && is_any(at, &["NCHAR", "NVARCHAR"]))
+                || (is_any(at - 1, &["NATIONAL"]) && is_any(at, &["CHAR", "CHARACTER", "VARCHAR"]));
             let is_bare = is_any(at - 1, &["COLLATE"])
                 && is_any(at, &["DEFAULT"])
                 && !is_any(at.wrapping_sub(3), &["SET", "CHARSET"]);
@@ -105,7 +139,8 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
                 (is_national && !has_collation(at + if has_length { 4 } else { 1 }))
                     .then_some("utf8mb3"),
             );
-            found.extend((is_any(at, &["UNICODE"]) && !is_collated).then_some("ucs2"));
+            found
+                .extend((is_in_type && is_any(at, &["UNICODE"]) && !is_collated).then_some("ucs2"));
             // It is the default of the database's character set, which is usually this one.
             found.extend(is_bare.then_some("utf8mb4"));
         }
@@ -167,6 +202,7 @@ mod tests {
         ] {
             assert_eq!(found(&format!("DECLARE a {declared};"), 0), [charset], "{declared}");
         }
+        assert!(found("SELECT unicode, t.nchar, national FROM t", 0).is_empty());
         assert!(found("DECLARE a NCHAR(9) COLLATE utf8mb3_bin", 0).is_empty());
         assert_eq!(found("BEGIN SET NAMES utf8mb4; END", 0), ["utf8mb4"]);
         assert_eq!(found("PREPARE s FROM 'SELECT CONVERT(l USING utf16) = ?'", 0), ["utf16"]);
