@@ -101,7 +101,7 @@ mod slow {
             let refusal = ends_with(&cluster, 5, &add).await?;
             ensure!(refusal.contains(&format!("the shards differ in {object}")), "{refusal}");
             let backup = ends_with(&cluster, 0, &["backup", "create"]).await?;
-            assert_eq!(backup.contains("d.b (rows that differ"), object == "d.b", "{backup}");
+            assert_eq!(backup.contains("d.b (its copies differ"), object == "d.b", "{backup}");
             ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s2"]).await?;
         }
 
