@@ -111,11 +111,14 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
             Some(TokenKind::RightParen) => depth = depth.saturating_sub(1),
             _ => {}
         }
-        let is_charset = is_any(at - 1, &["USING", "CHARSET", "NAMES"])
-            || (is_any(at - 1, &["SET"]) && is_any(at.wrapping_sub(2), &["CHARACTER", "CHAR"]));
+        // A table option may have an equals sign.
+        let before = at.wrapping_sub(if tokens.text(at - 1) == b"=" { 2 } else { 1 });
+        let is_charset = is_any(before, &["USING", "CHARSET", "NAMES"])
+            || (is_any(before, &["SET"]) && is_any(before.wrapping_sub(1), &["CHARACTER", "CHAR"]));
         let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
         let is_collated = has_collation(at + 1)
             || is_any(at + 1, &["BINARY"])
+            || (is_any(at + 1, &["DEFAULT"]) && has_collation(at + 2))
             || (is_closed && has_collation(at + 2));
         if depth >= depth_min {
             let has_length = tokens.kind(at + 1) == Some(TokenKind::LeftParen);
@@ -203,6 +206,10 @@ mod tests {
             assert_eq!(found(&format!("DECLARE a {declared};"), 0), [charset], "{declared}");
         }
         assert!(found("SELECT unicode, t.nchar, national FROM t", 0).is_empty());
+        for option in ["DEFAULT CHARSET=utf8mb4", "CHARACTER SET = utf8mb4 ENGINE=MEMORY"] {
+            assert_eq!(found(&format!("CREATE TABLE t (a TEXT) {option}"), 0), ["utf8mb4"]);
+        }
+        assert!(found("CREATE TABLE t (a TEXT) CHARSET=utf8mb4 COLLATE=utf8mb4_bin", 0).is_empty());
         assert!(found("DECLARE a NCHAR(9) COLLATE utf8mb3_bin", 0).is_empty());
         assert_eq!(found("BEGIN SET NAMES utf8mb4; END", 0), ["utf8mb4"]);
         assert_eq!(found("PREPARE s FROM 'SELECT CONVERT(l USING utf16) = ?'", 0), ["utf16"]);
