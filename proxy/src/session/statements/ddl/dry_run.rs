@@ -427,19 +427,15 @@ pub(super) async fn make_copy(
     let alter = String::from_utf8_lossy(alter).to_lowercase();
     let names_check = !exec.mode.is_mariadb()
         && ShownTable::parse(&text).checks().any(|(name, _)| alter.contains(&name.to_lowercase()));
-    if ShownTable::parse(&text).foreign_keys("").is_empty() && !names_check {
-        let like = format!(
-            "CREATE TABLE {} LIKE {}",
-            crate::cluster::schema::full_name(copy),
-            crate::cluster::schema::full_name(table)
-        );
-        run_ddl(exec, shard, like.as_bytes()).await?;
-        return definition_text(exec, shard, copy).await;
-    }
     // CREATE TABLE .. LIKE omits foreign keys, and on MySQL renames CHECK constraints.
-    let create =
-        retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None);
-    let create = create.ok_or_else(|| not_found("CREATE TABLE"))?;
+    let create = if ShownTable::parse(&text).foreign_keys("").is_empty() && !names_check {
+        let [copy, table] = [copy, table].map(crate::cluster::schema::full_name);
+        format!("CREATE TABLE {copy} LIKE {table}").into_bytes()
+    } else {
+        retarget(format!("CREATE TABLE copy {text}").as_bytes(), SqlMode::default(), copy, None)
+            .ok_or_else(|| not_found("CREATE TABLE"))?
+    };
+    // The session's mode may reject the definition that the statement corrects.
     let own = exec.state.clone();
     let signed =
         ShownTable::parse(&text).subtracts_unsigned().then_some(",NO_UNSIGNED_SUBTRACTION");
@@ -448,6 +444,10 @@ pub(super) async fn make_copy(
     let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
     let unmoded = exec.state.set_variable("sql_mode", no_mode);
     unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
+    if exec.mode.is_mariadb() {
+        let lenient = exec.state.set_variable("innodb_strict_mode", SqlLiteral::integer(0));
+        lenient.map_err(|error| SqlError::internal(error.to_string()))?;
+    }
     exec.state.set_names(shardline_backend::state::Names::utf8mb4());
     let made = run_ddl(exec, shard, &create).await;
     exec.state = own;
