@@ -83,7 +83,7 @@ pub(super) struct Conversion {
     /// In place and without a strict mode, it replaces NULL in these source columns with these defaults.
     null_defaults: Vec<(String, String)>,
     /// Whether it would compute and check nothing for the existing rows.
-    checks_nothing: bool,
+    pub(super) checks_nothing: bool,
     /// The stored generated columns that depend on the time zone.
     local: Vec<ColumnPair>,
     /// Such columns that the source lacks.
@@ -158,6 +158,13 @@ impl Conversion {
         let adds_zero_date = mapping.constants.iter().any(|(name, value)| {
             value == "0" && find(target, name).is_some_and(|it| it.data_type.starts_with("date"))
         });
+        let checks_dates = stored.is_none() || adds_zero_date;
+        let is_computed =
+            |it: &ColumnSchema| it.has_default_expression && find(source, &it.name).is_none();
+        let reads_rows = checks_dates
+            || (is_strict && pairs.iter().any(ColumnPair::rejects_null))
+            || indexes_new_expression(source, target)
+            || target.columns.iter().any(is_computed);
         Some(Self {
             added_local: super::generated::added(target, &local),
             local,
@@ -169,14 +176,8 @@ impl Conversion {
             } else {
                 Vec::new()
             },
-            checks_nothing: algorithm == Some(Algorithm::InPlace)
-                && !(is_strict && pairs.iter().any(ColumnPair::rejects_null))
-                && !indexes_new_expression(source, target)
-                && target
-                    .columns
-                    .iter()
-                    .all(|it| !it.has_default_expression || find(source, &it.name).is_some()),
-            checks_dates: stored.is_none() || adds_zero_date,
+            checks_nothing: algorithm == Some(Algorithm::InPlace) && !reads_rows,
+            checks_dates,
             preserved: stored.filter(|_| is_in_place).unwrap_or_default(),
             expression_checks: Vec::new(),
             checks_copied_dates: false,
@@ -228,7 +229,7 @@ impl Conversion {
     /// MariaDB's INSERT .. SELECT hides a string that a column's expression cannot read as a number, which
     /// its ALTER TABLE rejects. So the INSERT also returns the expressions that compute something new.
     pub(super) fn check_new_expressions(&mut self, source: &TableSchema, target: &TableSchema) {
-        if !self.is_strict() || (self.checks_nothing && !self.checks_dates) {
+        if !self.is_strict() || self.checks_nothing {
             return;
         }
         let (old, new) = (ShownTable::parse(&source.create), ShownTable::parse(&target.create));

@@ -92,6 +92,14 @@ pub(super) struct Replay {
     pub(super) duplicates: [Duplicates; 2],
 }
 
+/// Whether a server has rejected a row's value.
+fn is_about_value(failure: &MoveError) -> bool {
+    // A truncated value, and a CHECK constraint on MySQL.
+    const OTHERS: [u16; 2] = [1265, 3819];
+    matches!(failure, MoveError::Refused { error, .. }
+        if matches!(error.sql_state, [b'2', b'2' | b'3', ..]) || OTHERS.contains(&error.code))
+}
+
 /// Runs statements one by one, and returns the result of the last.
 async fn run_all(session: &mut Session, statements: &[String]) -> Result<QueryResult, MoveError> {
     let mut last = QueryResult::default();
@@ -141,6 +149,13 @@ impl Replay {
             {
                 (error.code, error.sql_state) = INVALID_USE_OF_NULL;
                 return Err(MoveError::Refused { error, side, what });
+            }
+            Err(failure) if conversion.checks_nothing && is_about_value(&failure) => {
+                let reason = format!(
+                    "a copy fails for a row that the servers' own ALTER TABLE would not read \
+                     ({failure}); use LOCK=EXCLUSIVE without ASYNC"
+                );
+                return Err(MoveError::Row { table: self.sql.source.name.clone(), reason });
             }
             // An INSERT that returns its rows reports none as affected.
             written => Ok(written.map(|it| it.affected.max(it.rows.len() as u64))?),
@@ -280,6 +295,32 @@ impl Replay {
         Ok(())
     }
 
+    /// Fails for the first of these rows that the old definition rejects.
+    async fn name_rejected_row(
+        &self,
+        session: &mut Session,
+        keys: &[RowKey],
+        copied: &str,
+    ) -> Result<(), MoveError> {
+        let CopySql { source, conversion, .. } = &self.sql;
+        for key in keys {
+            session.one(WHAT, &format!("ROLLBACK; {}", conversion.key_settings())).await?;
+            let copy = self.sql.refresh(std::slice::from_ref(key), copied);
+            let Err(failure) = self.write(session, conversion, copy).await else { continue };
+            let (true, MoveError::Refused { error, .. }) = (is_about_value(&failure), &failure)
+            else {
+                return Err(failure);
+            };
+            let reason = format!(
+                "the old definition rejects row {} ({error}); correct the row and resume the job, or \
+                 finish the job to keep the new definition",
+                source.rows.key.describe(&key[..source.primary.len()])
+            );
+            return Err(MoveError::Row { table: source.name.clone(), reason });
+        }
+        Ok(())
+    }
+
     /// Copies the pending rows again. Returns the duplicate key error that keeps some pending.
     async fn apply(&mut self, session: &mut Session) -> Result<Option<MoveError>, MoveError> {
         let until = (!self.copier.progress().done).then(|| self.copier.progress().key.clone());
@@ -287,10 +328,12 @@ impl Replay {
         let keys: Vec<RowKey> = std::mem::take(&mut self.pending).into_iter().collect();
         let mut collided = Vec::new();
         for batch in keys.chunks(KEYS_MAX) {
-            match self
-                .write(session, &self.sql.conversion, self.sql.refresh(batch, &copied))
-                .await?
-            {
+            let written =
+                self.write(session, &self.sql.conversion, self.sql.refresh(batch, &copied)).await;
+            if self.direction == Direction::Reverse && written.as_ref().is_err_and(is_about_value) {
+                self.name_rejected_row(session, batch, &copied).await?;
+            }
+            match written? {
                 Ok(_) => drop(session.one(WHAT, "COMMIT").await?),
                 Err(_) => collided.extend_from_slice(batch),
             }

@@ -280,15 +280,19 @@ impl Verification {
     fn difference(&self, job: &ShadowJob, direction: Direction, key: &str) -> MoveError {
         let remedy = match direction {
             Direction::Reverse => "finish the job, and alter the table again",
-            Direction::Forward if !self.forward.preserved.is_empty() => {
+            Direction::Forward
+                if !self.forward.preserved.is_empty()
+                    && !self.forward.local_columns().is_empty() =>
+            {
                 "if its stored generated columns were computed in another time zone, run the \
                  statement in that zone, or with LOCK=EXCLUSIVE"
             }
             Direction::Forward
-                if self.forward.pairs.iter().any(|it| it.is_in_place && !it.is_unchanged()) =>
+                if !self.forward.preserved.is_empty()
+                    || self.forward.pairs.iter().any(|it| it.is_in_place && !it.is_unchanged()) =>
             {
-                "if its value does not fit the new type, cancel the job, and use LOCK=EXCLUSIVE to \
-                 keep it or ALGORITHM=COPY to convert it"
+                "if a copy would round or recompute one of its values, cancel the job, and use \
+                 LOCK=EXCLUSIVE to keep the value or ALGORITHM=COPY to change it"
             }
             Direction::Forward => {
                 "cancel the job and run the statement again; if this recurs, use LOCK=EXCLUSIVE"

@@ -77,14 +77,14 @@ const VALUES: [&str; 20] = [
 const MODES: [&str; 3] = ["", "STRICT_TRANS_TABLES", "TRADITIONAL"];
 
 /// A proxy, and the oracle: a session on the only shard, in a database of its own.
-struct Pair {
+pub(super) struct Pair {
     cluster: UpCluster,
     proxy: Conn,
     plain: Conn,
 }
 
 impl Pair {
-    async fn start() -> Result<Self> {
+    pub(super) async fn start() -> Result<Self> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
         let (mut proxy, mut plain) = (cluster.connect().await?, cluster.connect_shard("s1").await?);
         for (side, name) in [(&mut proxy, "d"), (&mut plain, "plain")] {
@@ -96,7 +96,7 @@ impl Pair {
         Ok(Self { cluster, proxy, plain })
     }
 
-    async fn fill(&mut self, columns: &str, rows: &str) -> Result<()> {
+    pub(super) async fn fill(&mut self, columns: &str, rows: &str) -> Result<()> {
         let (create, insert) =
             (format!("CREATE TABLE t ({columns})"), format!("INSERT IGNORE INTO t {rows}"));
         let setup =
@@ -117,7 +117,7 @@ impl Pair {
     }
 
     /// Alters both tables, and returns how the errors or the bytes of column `v` differ.
-    async fn compare(&mut self, mode: &str, change: &str) -> Result<Option<String>> {
+    pub(super) async fn compare(&mut self, mode: &str, change: &str) -> Result<Option<String>> {
         let set = [format!("SET sql_mode = '{mode}'")];
         sql::run(&mut self.proxy, &set).await?;
         sql::run(&mut self.plain, &set).await?;
@@ -326,54 +326,18 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn values_that_one_server_keeps_in_place_are_not_converted() -> Result<()> {
+    async fn a_revert_names_the_row_that_the_old_definition_rejects() -> Result<()> {
         let mut pair = Pair::start().await?;
-        let unique = "ADD UNIQUE (id)";
-        let compares = "s VARCHAR(9) COLLATE utf8mb4_bin, v INT AS (s = 'A') STORED";
-        let recollates = "MODIFY s VARCHAR(9) COLLATE utf8mb4_general_ci";
-        for (mode, columns, row, change) in [
-            ("", "v INT DEFAULT 5", "NULL", "MODIFY v INT NOT NULL DEFAULT 7"),
-            ("", "v FLOAT DEFAULT 1.2345678", "NULL", "MODIFY v FLOAT NOT NULL"),
-            ("", "v TEXT DEFAULT ('a')", "NULL", "MODIFY v TEXT NOT NULL"),
-            (
-                "",
-                "v ENUM('a','b') DEFAULT 'b'",
-                "NULL",
-                "MODIFY v ENUM('a','b','c') NOT NULL DEFAULT 'c'",
-            ),
-            ("", "v TIMESTAMP NULL", "NULL", "MODIFY v TIMESTAMP NOT NULL DEFAULT '2020-01-01'"),
-            ("", "v INT DEFAULT 5", "NULL", "MODIFY v INT NOT NULL, ALGORITHM = COPY"),
-            ("", "v ENUM('a','A')", "'A'", "MODIFY v ENUM('a','A') COLLATE utf8mb4_general_ci"),
-            ("TRADITIONAL", "v DOUBLE(12,4)", "1.25", "MODIFY v DOUBLE(12,2)"),
-            ("TRADITIONAL", "v DOUBLE(12,4)", "1.2345", "MODIFY v DOUBLE(12,2), ALGORITHM = COPY"),
-            ("TRADITIONAL", "v INT(4) ZEROFILL", "1", "MODIFY v INT(6) ZEROFILL"),
-            ("TRADITIONAL", "n INT, v INT AS (1 DIV n) STORED", "0, DEFAULT", unique),
-            ("TRADITIONAL", "n INT, v TINYINT AS (n) STORED", "300, DEFAULT", unique),
-            (
-                "TRADITIONAL",
-                "n INT, v TINYINT AS (n) STORED",
-                "300, DEFAULT",
-                "FORCE, ALGORITHM = COPY",
-            ),
-            ("TRADITIONAL", compares, "'a', DEFAULT", &format!("{recollates}, ALGORITHM = COPY")),
-        ] {
-            pair.fill(&format!("id INT PRIMARY KEY, {columns}"), &format!("VALUES (1, {row})"))
-                .await?;
-            let difference = pair.compare(mode, change).await?;
-            ensure!(difference.is_none(), "{change}: {difference:?}");
-        }
+        pair.fill("id INT PRIMARY KEY, n INT, v TINYINT AS (n) STORED", "(id, n) VALUES (1, 1)")
+            .await?;
+        let job = start(&mut pair.proxy, "ALTER TABLE t MODIFY v INT AS (n) STORED ASYNC").await?;
+        reach(&mut pair.proxy, &job, "watching").await?;
 
-        // No INSERT can store what the server keeps here, so the job either stops or has its values.
-        for (columns, row, change) in [
-            ("v DOUBLE(12,4)", "1.2345", "MODIFY v DOUBLE(12,2)"),
-            (compares, "'a', DEFAULT", recollates),
-        ] {
-            pair.fill(&format!("id INT PRIMARY KEY, {columns}"), &format!("VALUES (1, {row})"))
-                .await?;
-            let difference = pair.compare("TRADITIONAL", change).await?;
-            let is_exact = difference.as_ref().is_none_or(|it| it.contains("LOCK=EXCLUSIVE"));
-            ensure!(is_exact, "{change}: {difference:?}");
-        }
+        sql::run(&mut pair.proxy, &["INSERT INTO t (id, n) VALUES (5, 1), (6, 1000), (7, 1)"])
+            .await?;
+        steer(&mut pair.proxy, "rollback", &job).await?;
+        let outcome = pair.job(&job, &["rolled back", "failed"]).await?;
+        ensure!(outcome.contains("rejects row") && outcome.contains("6 (ERROR 1264"), "{outcome}");
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 
 mod conversions;
 mod hostile;
+mod in_place;
 mod keys;
 mod load;
 mod related_tables;
