@@ -163,3 +163,27 @@ async fn the_old_server_keeps_what_a_forced_cutover_leaves_out() -> Result<()> {
     ensure!(views == [["added"], ["broken"]], "{views:?}");
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_comment_may_colocate_a_table_with_one_that_sorts_later() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.c (id INT PRIMARY KEY) COMMENT 'shardline: hash(id)'",
+            "CREATE TABLE shop.b (id INT PRIMARY KEY) COMMENT 'shardline: hash(id) colocate(c)'",
+            "CREATE TABLE shop.a (id INT PRIMARY KEY) COMMENT 'shardline: hash(id) colocate(b)'",
+        ];
+        source.run(&schema).await?;
+
+        import
+            .ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop")))
+            .await?;
+        let catalog = cluster.catalog().await?;
+        let groups = ["a", "b", "c"].map(|it| Some(catalog.table("shop", it)?.sharding()?.group));
+        ensure!(groups[0].is_some() && groups == [groups[0]; 3], "{groups:?}");
+        Ok(())
+    }
+}

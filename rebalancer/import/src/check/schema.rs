@@ -67,9 +67,9 @@ pub(super) async fn check(
         checked.rules = advised(&tables, &catalog);
         catalog.rules.extend(checked.rules.clone());
     }
-    tables.sort_by_key(|table| super::is_colocated(&catalog, &table.listed.name));
     let (mut shared, mut whole) = (0, 0);
     let (router, before) = (Router::new(RouterConfig::default()), Arc::new(catalog.clone()));
+    sort_by_colocation(&mut tables, &router, &before);
     for mut table in tables {
         check_table(&mut table, dialect, &settings.databases, report);
         let Listed { name, rows, bytes, .. } = table.listed.clone();
@@ -318,6 +318,30 @@ fn report_collation(object: &str, change: &str, dialect: &Dialect, report: &mut 
         message,
         format!("First {}.", crate::dialect::COLLATION_REMEDY),
     );
+}
+
+/// Puts each table after the one that its rule or its comment colocates it with.
+fn sort_by_colocation(tables: &mut [SourceTable], router: &Router, catalog: &Arc<Catalog>) {
+    use ShardingClause::{Hash, List, Range};
+    let declared = |SourceTable { listed, create, .. }: &SourceTable| match prepare(
+        create,
+        (&listed.name.0, SqlMode::default()),
+        router,
+        catalog,
+    )
+    .ok()??
+    {
+        Hash { colocate, .. } | Range { colocate, .. } | List { colocate, .. } => {
+            colocate.map(|it| (listed.name.clone(), Name(it.database, it.table)))
+        }
+        _ => None,
+    };
+    let partners = std::collections::BTreeMap::from_iter(tables.iter().filter_map(declared));
+    tables.sort_by_cached_key(|table| {
+        let chain = std::iter::successors(Some(&table.listed.name), |it| partners.get(it));
+        let chain = Vec::from_iter(chain.take(partners.len() + 1));
+        (chain.last().is_some_and(|it| super::is_colocated(catalog, it)), chain.len())
+    });
 }
 
 /// Adds a table to the catalog under the clause in its comment, or else its rule. The error says why
