@@ -115,11 +115,11 @@ pub(super) fn import(view: &ImportView) -> String {
                 it.differing, it.repaired
             ),
         ));
-        lines.extend(
-            it.examples
-                .iter()
-                .map(|row| ("", format!("{}: {} WHERE {}", row.difference, row.table, row.key))),
-        );
+        lines.extend(it.examples.iter().map(|row| {
+            // A definition has a description instead of a key.
+            let separator = if row.key.contains('=') { " WHERE" } else { "," };
+            ("", format!("{}: {}{separator} {}", row.difference, row.table, row.key))
+        }));
     }
     lines.extend(
         view.left_out

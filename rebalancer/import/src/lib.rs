@@ -16,6 +16,7 @@ mod accounts;
 mod definers;
 mod dialect;
 mod objects;
+mod other_databases;
 mod tables;
 mod zones;
 

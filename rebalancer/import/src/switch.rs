@@ -13,7 +13,7 @@ use crate::{
     job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
     link::Link,
     objects::{self, Object},
-    rehearsal,
+    other_databases, rehearsal,
     server::{Log, Server, Sides, other},
     tracker::Tracker,
 };
@@ -143,6 +143,9 @@ impl Link {
         if is_cutover {
             if !force {
                 refuse_prepared_xa(&mut primary).await?;
+                let (databases, catalog) =
+                    (&tracker.job.settings.databases, tracker.importer.catalog());
+                other_databases::refuse(&mut self.origin, databases, &catalog).await?;
             }
             self.import_accounts(tracker).await?;
             self.record_definers(tracker).await?;

@@ -168,6 +168,34 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn keys_and_triggers_across_databases_stop_the_cutover() -> Result<()> {
+        let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE DATABASE cards",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE TABLE cards.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES shop.t (id))",
+            "CREATE TRIGGER shop.g AFTER INSERT ON shop.t FOR EACH ROW INSERT INTO cards.c VALUES (NEW.id)",
+            "GRANT PROCESS ON *.* TO migrator",
+        ];
+        source.run(&schema).await?;
+        let arguments = source.arguments("shop");
+        let checked = import.ends_with(0, &format!("check {arguments}")).await?;
+        ensure!(checked.contains("a foreign key of cards.c uses the database shop"), "{checked}");
+        import.ends_with(0, &format!("start {arguments} --follow-only --yes")).await?;
+
+        for (object, remedy) in [
+            ("a foreign key of cards.c", "ALTER TABLE cards.c DROP FOREIGN KEY f"),
+            ("trigger shop.g uses the database cards", "DROP TRIGGER shop.g"),
+        ] {
+            let refusal = import.ends_with(1, "cutover 1 --old-server unchanged --yes").await?;
+            ensure!(refusal.contains(object), "{refusal}");
+            source.run(&[remedy]).await?;
+        }
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_comment_may_colocate_a_table_with_one_that_sorts_later() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         let schema = [

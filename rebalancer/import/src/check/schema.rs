@@ -9,6 +9,7 @@ use crate::{
     error::{ImportError, Result},
     job::{Name, ObjectKind, Settings},
     objects::{KINDS, Object},
+    other_databases,
     server::Server,
     shape::{Shape, ShapeError},
     tables::Listed,
@@ -55,6 +56,16 @@ pub(super) async fn check(
     checked: &mut Checked,
 ) -> Result<()> {
     let (report, mut tables) = (&mut checked.report, Vec::new());
+    let ties = other_databases::read(source, &settings.databases, &catalog).await?;
+    for (object, database) in ties.found {
+        let message =
+            format!("The cutover would stop, because {object} uses the database {database}.");
+        report.add(Warning, "table", message, "Import both databases together.");
+    }
+    if ties.may_be_incomplete {
+        let message = "The account cannot see whether the source's other databases have foreign keys to these.";
+        report.add(Warning, "privileges", message, "GRANT PROCESS ON *.* to the account.");
+    }
     for database in &settings.databases {
         check_database(source, database, &mut catalog, report).await?;
     }
@@ -71,7 +82,7 @@ pub(super) async fn check(
     let (router, before) = (Router::new(RouterConfig::default()), Arc::new(catalog.clone()));
     sort_by_colocation(&mut tables, &router, &before);
     for mut table in tables {
-        check_table(&mut table, dialect, &settings.databases, report);
+        check_table(&mut table, dialect, report);
         let Listed { name, rows, bytes, .. } = table.listed.clone();
         match source.schema(&name).await {
             Err(error) if error.is_rejection() => report.add(
@@ -196,12 +207,7 @@ async fn check_database(
 }
 
 /// Checks what does not depend on the table's rule, and gives its columns the cluster's collations.
-fn check_table(
-    table: &mut SourceTable,
-    dialect: &Dialect,
-    databases: &[String],
-    report: &mut Report,
-) {
+fn check_table(table: &mut SourceTable, dialect: &Dialect, report: &mut Report) {
     let name = &table.listed.name;
     match Shape::new(name.clone(), &table.definition, None) {
         Err(error @ ShapeError::NoKey) => {
@@ -249,13 +255,6 @@ fn check_table(
         for lost in ShownTable::parse(&table.create).lost_on_mariadb() {
             let message = format!("On MariaDB, {name} would lose {lost}.");
             report.add(Warning, "table", message, "Use MySQL shards to keep that.");
-        }
-    }
-    for key in ShownTable::parse(&table.create).foreign_keys(&name.0) {
-        if !databases.contains(&key.parent_database) {
-            let message =
-                format!("{name} has a foreign key to the database {}.", key.parent_database);
-            report.add(Warning, "table", message, "Import both databases together.");
         }
     }
     for collation in table.definition.columns.iter_mut().filter_map(|it| it.collation.as_mut()) {

@@ -28,8 +28,9 @@ const REQUIRED: [(&str, &str); 4] = [
 /// MySQL's name for what expressions and parameters get. MariaDB 11 has it in `character_set_collations`.
 const UTF8MB4_COLLATION: &str = "default_collation_for_utf8mb4";
 /// The defaults that change what an application's statements do.
-const BEHAVIOR: [&str; 11] = [
+const BEHAVIOR: [&str; 12] = [
     "sql_mode",
+    "group_concat_max_len",
     UTF8MB4_COLLATION,
     "time_zone",
     "system_time_zone",

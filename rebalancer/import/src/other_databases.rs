@@ -1,0 +1,145 @@
+//! Finds the foreign keys and stored programs that tie imported databases to ones that stay on the source.
+//! After a cutover, nothing enforces such a key, and such a program fails.
+
+use crate::{
+    dialect::tokens,
+    error::{ImportError, Result},
+    job::ObjectKind,
+    server::Server,
+};
+use shardline_binlog::Family;
+use shardline_model::catalog::Catalog;
+use shardline_router::lexer::{TokenKind, Tokens};
+use std::collections::BTreeSet;
+
+const SYSTEM: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
+
+/// What ties the databases to others.
+#[derive(Debug, Default)]
+pub(crate) struct Ties {
+    /// Each as an object, and the database that it uses.
+    pub(crate) found: BTreeSet<(String, String)>,
+    /// Whether the source has other databases, whose foreign keys the account may not see.
+    pub(crate) may_be_incomplete: bool,
+}
+
+/// Reads them. A database that the cluster has already is no other one.
+pub(crate) async fn read(
+    source: &mut Server,
+    databases: &[String],
+    catalog: &Catalog,
+) -> Result<Ties> {
+    let is_imported = |name: &str| databases.iter().any(|it| it == name);
+    let is_other = |name: &str| {
+        !(is_imported(name)
+            || catalog.databases.contains_key(name)
+            || SYSTEM.contains(&&*name.to_lowercase()))
+    };
+    let mut others = BTreeSet::new();
+    for list in ["SHOW DATABASES", "SELECT DISTINCT database_name FROM mysql.innodb_table_stats"] {
+        let names = if_permitted(source.texts(list).await)?.into_iter().flatten();
+        others.extend(
+            names.map(|[name]| name).filter(|it| is_other(it) && !it.starts_with("_shardline")),
+        );
+    }
+
+    let mut ties = Ties::default();
+    let (keys, has_all_keys) = foreign_keys(source).await?;
+    ties.may_be_incomplete = !has_all_keys && !others.is_empty();
+    for [database, table, parent] in keys {
+        if (is_imported(&database) && is_other(&parent))
+            || (is_other(&database) && is_imported(&parent))
+        {
+            ties.found.insert((format!("a foreign key of {database}.{table}"), parent));
+        }
+    }
+
+    use ObjectKind::{Event, Function, Procedure, Trigger};
+    for (database, kind) in
+        databases.iter().flat_map(|it| [Trigger, Function, Procedure, Event].map(|kind| (it, kind)))
+    {
+        for (name, _) in source.objects(database, kind).await? {
+            let Some(object) = if_permitted(source.object(kind, &name).await)? else { continue };
+            let used = tokens(object.definition.create.as_bytes(), object.sql_mode())
+                .map(|it| used_databases(&it, &others))
+                .unwrap_or_default();
+            let label = format!("{} {name}", kind.word());
+            ties.found
+                .extend(used.into_iter().filter(|it| is_other(it)).map(|it| (label.clone(), it)));
+        }
+    }
+    Ok(ties)
+}
+
+fn if_permitted<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_rejection() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Lists the database, table and parent database of the foreign keys between databases, and says whether
+/// these are all. InnoDB shows all to an account with PROCESS, but encodes odd names.
+async fn foreign_keys(source: &mut Server) -> Result<(Vec<[String; 3]>, bool)> {
+    let visible = "SELECT DISTINCT table_schema, table_name, referenced_table_schema \
+                   FROM information_schema.key_column_usage WHERE referenced_table_schema <> table_schema";
+    let mut keys = source.texts(visible).await?;
+    let table =
+        if source.family() == Family::Mariadb { "innodb_sys_foreign" } else { "innodb_foreign" };
+    let all = format!(
+        "SELECT SUBSTRING_INDEX(for_name, '/', 1) AS child, SUBSTRING_INDEX(for_name, '/', -1), \
+         SUBSTRING_INDEX(ref_name, '/', 1) AS parent FROM information_schema.{table} \
+         HAVING child <> parent AND CONCAT(child, parent) NOT LIKE '%@%'"
+    );
+    let all = if_permitted(source.texts(&all).await)?;
+    let has_all = all.is_some();
+    keys.extend(all.into_iter().flatten());
+    Ok((keys, has_all))
+}
+
+/// Returns the qualifiers of a program's tables and procedures. A qualifier elsewhere, as after the FROM of
+/// `EXTRACT`, may be an alias, so it counts only if it is `known` to be a database.
+fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> {
+    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let qualifier = |at: usize| {
+        (tokens.kind(at + 1) == Some(TokenKind::Dot)).then_some(())?;
+        let name = String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_owned();
+        let is_certain = is_any(at - 1, &["JOIN", "CALL"])
+            || (is_any(at - 1, &["INTO"]) && is_any(at - 2, &["INSERT", "REPLACE", "IGNORE"]));
+        let is_likely = is_any(at - 1, &["FROM", "UPDATE", "INSERT", "REPLACE", "TABLE"])
+            || tokens.kind(at + 3) == Some(TokenKind::LeftParen);
+        (is_certain || (is_likely && known.contains(&name))).then_some(name)
+    };
+    (2..tokens.len()).filter_map(qualifier).collect()
+}
+
+/// Fails if there is a tie.
+pub(crate) async fn refuse(
+    source: &mut Server,
+    databases: &[String],
+    catalog: &Catalog,
+) -> Result<()> {
+    match read(source, databases, catalog).await?.found.pop_first() {
+        None => Ok(()),
+        Some((object, database)) => Err(ImportError::Blocked(format!(
+            "{object} uses the database {database}, and only one of them is imported; import both \
+             together, drop that object, or pass --force"
+        ))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn databases_are_told_from_aliases() {
+        let sql = "BEGIN INSERT INTO `a`.log SELECT EXTRACT(DAY FROM NEW.at), b.n, c.f(1) FROM t AS b; \
+                   UPDATE d.t SET n = 1; CALL e.p(); END";
+        let known = ["b", "c", "d"].map(str::to_owned).into();
+        assert_eq!(
+            used_databases(&tokens(sql.as_bytes(), "").unwrap(), &known),
+            ["a", "c", "d", "e"]
+        );
+    }
+}
