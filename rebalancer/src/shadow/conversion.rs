@@ -103,6 +103,8 @@ pub(super) struct Conversion {
     checks_dates: bool,
     /// Whether the copied values must pass them.
     checks_copied_dates: bool,
+    /// Whether a FLOAT loses the sign of its zero, as when MariaDB's ALTER TABLE copies the table.
+    drops_negative_zero: bool,
     /// Expressions over an inserted row that fail as those of its new columns do.
     pub(super) expression_checks: Vec<String>,
     /// The target's columns whose members are copied by number.
@@ -181,6 +183,7 @@ impl Conversion {
             preserved: stored.filter(|_| is_in_place).unwrap_or_default(),
             expression_checks: Vec::new(),
             checks_copied_dates: false,
+            drops_negative_zero: false,
             numbered: BTreeSet::new(),
             rows_fit: false,
             pairs,
@@ -197,6 +200,9 @@ impl Conversion {
         if let Some(pair) = pair.filter(|it| self.numbered.contains(&it.target.name)) {
             return pair.target.codec.copy(&quoted(name));
         }
+        if let Some(pair) = pair.filter(|it| it.target.data_type == "float") {
+            return self.with_sign_of_zero(pair, quoted(name));
+        }
         match pair.filter(|it| it.is_unchanged()).map(|it| it.source.data_type.as_str()) {
             // Without these modes, INSERT checks no date that it copies to a column of the same type.
             Some("date" | "datetime")
@@ -206,6 +212,12 @@ impl Conversion {
             }
             _ => quoted(name),
         }
+    }
+
+    /// Gives a source `value` the sign that its zero has in the target.
+    pub(super) fn with_sign_of_zero(&self, pair: &ColumnPair, value: String) -> String {
+        let is_float = pair.is_unchanged() && pair.target.declared_type == "float";
+        if is_float && self.drops_negative_zero { format!("({value} + 0e0)") } else { value }
     }
 
     /// The generated columns whose values a session with [`Self::key_settings`] can check.
@@ -302,8 +314,9 @@ impl Conversion {
 
     /// An ALTER TABLE that copies the table checks the dates of unchanged columns. MariaDB does that only in
     /// the modes that reject zeros.
-    pub(super) fn check_copied_dates(&mut self, family: Family, algorithm: Option<Algorithm>) {
+    pub(super) fn follow_copy_algorithm(&mut self, family: Family, algorithm: Option<Algorithm>) {
         let has_new_type = self.pairs.iter().any(|it| it.source.data_type != it.target.data_type);
+        self.drops_negative_zero = family == Family::Mariadb && algorithm == Some(Algorithm::Copy);
         self.checks_copied_dates = algorithm.map_or(has_new_type, |it| it == Algorithm::Copy)
             && self.is_strict()
             && (family == Family::Mysql || self.mode.contains("NO_ZERO_"));

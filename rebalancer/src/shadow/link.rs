@@ -404,7 +404,7 @@ impl ShardLink {
                     Direction::Forward => added_columns(&mut session, &names[1], mapping).await?,
                     Direction::Reverse => Vec::new(),
                 };
-                none.insert(Verification::new(old, new, forward, added))
+                none.insert(Verification::new(old, new, forward, added, replay.direction))
             }
         };
 
@@ -529,7 +529,7 @@ async fn read_conversion(
             },
         )?;
     if direction == Direction::Forward {
-        conversion.check_copied_dates(session.family(), algorithm);
+        conversion.follow_copy_algorithm(session.family(), algorithm);
         match session.family() {
             Family::Mysql => conversion.keep_nulls_if_in_place(),
             Family::Mariadb => conversion.check_new_expressions(&source, &target),

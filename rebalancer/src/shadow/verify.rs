@@ -53,6 +53,8 @@ pub(super) struct Verification {
     chunker: Chunker,
     /// The added columns that have one value in all rows.
     added: Vec<ColumnSchema>,
+    /// Before a revert, the new table may have values that no conversion has written.
+    is_revert: bool,
 }
 
 impl Verification {
@@ -61,6 +63,7 @@ impl Verification {
         new: Table,
         forward: Conversion,
         added: Vec<ColumnSchema>,
+        direction: Direction,
     ) -> Self {
         Self {
             chunker: Chunker::new(&old.rows, Vec::new()),
@@ -69,6 +72,7 @@ impl Verification {
             forward,
             pass: Pass::Old,
             added,
+            is_revert: direction == Direction::Reverse,
         }
     }
 
@@ -195,7 +199,12 @@ impl Verification {
             match pair.target.data_type.as_str() {
                 // Members may be spelled differently now.
                 "enum" | "set" if pair.is_in_place => format!("{old} + 0 <=> {new} + 0"),
-                _ => is_identical(&pair.target, &old, &new),
+                _ if self.is_revert => is_identical(
+                    &pair.target,
+                    &conversion.with_sign_of_zero(pair, old),
+                    &conversion.with_sign_of_zero(pair, new),
+                ),
+                _ => is_identical(&pair.target, &conversion.with_sign_of_zero(pair, old), &new),
             }
         });
         let from = format!(

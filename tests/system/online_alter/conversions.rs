@@ -132,7 +132,7 @@ impl Pair {
         if !outcome.contains(&wanted.map_or("watching".to_owned(), |it| format!("ERROR {it} "))) {
             return Ok(Some(format!("expected {expected:?}: {outcome}")));
         }
-        let read = "SELECT HEX(LEFT(CAST(v AS BINARY), 99)), LENGTH(v), v * 1e0 FROM t ORDER BY id";
+        let read = "SELECT HEX(LEFT(CAST(v AS BINARY), 99)), LENGTH(v), v * 1e0, ATAN2(v, -1) < 0 FROM t ORDER BY id";
         let own = sql::rows(&mut self.plain, read).await?;
         let other = sql::rows(&mut self.proxy, read).await?;
         Ok((own != other).then(|| format!("expected {own:?}, found {other:?}")))

@@ -31,6 +31,8 @@ mod slow {
                 "'2020-01-01'",
                 "MODIFY v DATETIME NULL",
             ),
+            ("TRADITIONAL", "v FLOAT", "-1e-300", "FORCE"),
+            ("TRADITIONAL", "v FLOAT", "-1e-300", "FORCE, ALGORITHM = COPY"),
             ("TRADITIONAL", "v INT(4) ZEROFILL", "1", "MODIFY v INT(6) ZEROFILL"),
             ("TRADITIONAL", "n INT, v INT AS (1 DIV n) STORED", "0, DEFAULT", unique),
             ("TRADITIONAL", "n INT, v TINYINT AS (n) STORED", "300, DEFAULT", unique),
