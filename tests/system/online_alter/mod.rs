@@ -5,6 +5,7 @@ mod hostile;
 mod in_place;
 mod keys;
 mod load;
+mod lock_wait;
 mod related_tables;
 mod stored_columns;
 

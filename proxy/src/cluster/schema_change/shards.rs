@@ -25,6 +25,10 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Limits the wait for a table lock to 1 s; the setting takes whole seconds.
 pub(super) const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 
+/// How long online DDL waits for a metadata lock. A transaction that it waits for may use a second connection,
+/// which queues behind the DDL, and no server sees that deadlock.
+const ONLINE_LOCK_WAIT_S: i64 = 50;
+
 const TABLE_NOT_LOCKED: u16 = 1100;
 const NO_SUCH_TABLE: u16 = 1146;
 /// A MERGE table has lost a member.
@@ -311,16 +315,21 @@ pub(super) async fn run_own(
 pub(super) async fn run(
     shared: &Shared,
     shard: ShardId,
-    SchemaChange { id, work, .. }: &SchemaChange,
+    SchemaChange { id, work, online, .. }: &SchemaChange,
     way: Direction,
 ) -> Result<TextResult, ShardFailure> {
-    let (state, sql) = match (way, &work.back) {
+    let (mut state, sql) = match (way, &work.back) {
         (Direction::Forward, _) => (settings::state(&work.settings), work.forward.as_slice()),
         (Direction::Back, Some(back)) => {
             (settings::state_for_undo_statement(&work.settings, back), back.as_bytes())
         }
         (Direction::Back, None) => return Ok(TextResult::default()),
     };
+    if *online {
+        let own = state.variable("lock_wait_timeout").and_then(|it| it.as_str().parse().ok());
+        let seconds = own.map_or(ONLINE_LOCK_WAIT_S, |own| ONLINE_LOCK_WAIT_S.min(own));
+        let _ = state.set_variable("lock_wait_timeout", SqlLiteral::integer(seconds));
+    }
     send(shared, (shard, *id), state, sql, way).await
 }
 
