@@ -143,6 +143,10 @@ impl Rebalancing {
             let message = format!("job {id} is a schema change, whose rows stay on their servers");
             return Err(OperationError::precondition("not_now", message));
         }
+        if job.state.phase == JobPhase::Failed {
+            return Err(OperationError::precondition("not_now", format!("job {id} has failed"))
+                .hint(format!("shardline rebalance status {id}")));
+        }
         let copied: Vec<_> = self.job(id).await?.moves;
         let copied = copied.iter().filter(|one| one.copied && one.state == INCOMING);
         let copied = copied.map(|one| MoveId(one.id));
@@ -173,6 +177,8 @@ impl Rebalancing {
                 driver.is_to_verify(*id) || step == Some(Step::Verify)
             };
             copied.iter().any(at_it)
+                && !super::jobs::find_job(&self.control.catalog(), id)
+                    .is_ok_and(|job| job.state.phase == JobPhase::Failed)
         };
         let begun = std::time::Instant::now();
         while verifies() {
