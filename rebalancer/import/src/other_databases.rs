@@ -1,5 +1,5 @@
 //! Finds the foreign keys and stored programs that tie imported databases to ones that stay on the source.
-//! After a cutover, nothing enforces such a key, and such a program fails.
+//! After a cutover, nothing enforces such a key, and such a program fails or writes to the old server.
 
 use crate::{
     dialect::tokens,
@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_binlog::Family;
 use shardline_model::catalog::Catalog;
-use shardline_router::lexer::{TokenKind, Tokens};
+use shardline_router::lexer::{Lexer, TokenKind, Tokens, literal::unquote};
 use std::collections::BTreeSet;
 
 const SYSTEM: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
@@ -55,17 +55,19 @@ pub(crate) async fn read(
     }
 
     use ObjectKind::{Event, Function, Procedure, Trigger};
+    let known = BTreeSet::from_iter(others.iter().chain(databases).cloned());
     for (database, kind) in
-        databases.iter().flat_map(|it| [Trigger, Function, Procedure, Event].map(|kind| (it, kind)))
+        known.iter().flat_map(|it| [Trigger, Function, Procedure, Event].map(|kind| (it, kind)))
     {
-        for (name, _) in source.objects(database, kind).await? {
+        let is_apart =
+            |used: &String| if is_imported(database) { is_other(used) } else { is_imported(used) };
+        for (name, _) in if_permitted(source.objects(database, kind).await)?.into_iter().flatten() {
             let Some(object) = if_permitted(source.object(kind, &name).await)? else { continue };
             let used = tokens(object.definition.create.as_bytes(), object.sql_mode())
-                .map(|it| used_databases(&it, &others))
+                .map(|it| used_databases(&it, &known))
                 .unwrap_or_default();
             let label = format!("{} {name}", kind.word());
-            ties.found
-                .extend(used.into_iter().filter(|it| is_other(it)).map(|it| (label.clone(), it)));
+            ties.found.extend(used.into_iter().filter(is_apart).map(|it| (label.clone(), it)));
         }
     }
     Ok(ties)
@@ -97,20 +99,38 @@ async fn foreign_keys(source: &mut Server) -> Result<(Vec<[String; 3]>, bool)> {
     Ok((keys, has_all))
 }
 
-/// Returns the qualifiers of a program's tables and procedures. A qualifier elsewhere, as after the FROM of
-/// `EXTRACT`, may be an alias, so it counts only if it is `known` to be a database.
+/// Returns the databases that qualify names in a program. Most qualifiers could be tables or aliases, so they
+/// count only if they are `known` to be databases.
 fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> {
     let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
+    let name_at =
+        |at: usize| String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_owned();
+    let unqualified = (0..tokens.len()).filter(|at| tokens.kind(at + 1) != Some(TokenKind::Dot));
+    let unqualified = BTreeSet::from_iter(unqualified.map(name_at));
+    let may_be_alias =
+        |name: &str| unqualified.contains(name) || ["new", "old"].contains(&&*name.to_lowercase());
     let qualifier = |at: usize| {
         (tokens.kind(at + 1) == Some(TokenKind::Dot)).then_some(())?;
-        let name = String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_owned();
+        let name = name_at(at);
         let is_certain = is_any(at - 1, &["JOIN", "CALL"])
+            || (is_any(at - 1, &["FOR"]) && is_any(at - 2, &["VALUE"]))
+            || (is_any(at - 2, &["NEXTVAL", "LASTVAL", "SETVAL"]) && tokens.text(at - 1) == b"(")
             || (is_any(at - 1, &["INTO"]) && is_any(at - 2, &["INSERT", "REPLACE", "IGNORE"]));
-        let is_likely = is_any(at - 1, &["FROM", "UPDATE", "INSERT", "REPLACE", "TABLE"])
+        let is_likely = !may_be_alias(&name)
+            || is_any(at - 1, &["FROM", "UPDATE", "INSERT", "REPLACE", "TABLE", "TRUNCATE"])
             || tokens.kind(at + 3) == Some(TokenKind::LeftParen);
         (is_certain || (is_likely && known.contains(&name))).then_some(name)
     };
-    (2..tokens.len()).filter_map(qualifier).collect()
+    let mut used = Vec::from_iter((2..tokens.len()).filter_map(qualifier));
+    if (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE"])) {
+        for at in (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::String)) {
+            let text = [b"DO ", &*unquote(tokens.text(at), tokens.mode)].concat();
+            let inner =
+                used_databases(&Lexer::leading_tokens(&text, tokens.mode, usize::MAX), known);
+            used.extend(inner.into_iter().filter(|it| known.contains(it)));
+        }
+    }
+    used
 }
 
 /// Fails if there is a tie.
@@ -135,11 +155,12 @@ mod tests {
     #[test]
     fn databases_are_told_from_aliases() {
         let sql = "BEGIN INSERT INTO `a`.log SELECT EXTRACT(DAY FROM NEW.at), b.n, c.f(1) FROM t AS b; \
-                   UPDATE d.t SET n = 1; CALL e.p(); END";
+                   UPDATE d.t SET n = 1; CALL e.p(); RENAME TABLE t TO d.u; DO NEXTVAL(f.s), NEXT VALUE FOR g.s; \
+                   PREPARE s FROM 'UPDATE b.t SET n = 1'; END";
         let known = ["b", "c", "d"].map(str::to_owned).into();
         assert_eq!(
             used_databases(&tokens(sql.as_bytes(), "").unwrap(), &known),
-            ["a", "c", "d", "e"]
+            ["a", "c", "d", "e", "d", "f", "g", "b"]
         );
     }
 }

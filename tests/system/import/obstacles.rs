@@ -176,7 +176,9 @@ mod slow {
             "CREATE TABLE shop.t (id INT PRIMARY KEY)",
             "CREATE TABLE cards.c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES shop.t (id))",
             "CREATE TRIGGER shop.g AFTER INSERT ON shop.t FOR EACH ROW INSERT INTO cards.c VALUES (NEW.id)",
+            "CREATE EVENT cards.e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM shop.t",
             "GRANT PROCESS ON *.* TO migrator",
+            "GRANT EVENT ON cards.* TO migrator",
         ];
         source.run(&schema).await?;
         let arguments = source.arguments("shop");
@@ -186,6 +188,7 @@ mod slow {
 
         for (object, remedy) in [
             ("a foreign key of cards.c", "ALTER TABLE cards.c DROP FOREIGN KEY f"),
+            ("event cards.e uses the database shop", "DROP EVENT cards.e"),
             ("trigger shop.g uses the database cards", "DROP TRIGGER shop.g"),
         ] {
             let refusal = import.ends_with(1, "cutover 1 --old-server unchanged --yes").await?;
