@@ -61,6 +61,26 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_trigger_that_calls_a_function_is_restored_without_their_definer() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT) SHARD BY HASH (id)",
+            "CREATE FUNCTION e(x INT) RETURNS INT DETERMINISTIC RETURN x",
+            "CREATE FUNCTION f(x INT) RETURNS INT DETERMINISTIC RETURN e(x)",
+            "CREATE PROCEDURE p() DO f(1)",
+            "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW BEGIN SET NEW.v = f(1); CALL p(); END",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+
+        // The temporary cluster has no account root.
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let id = backup["id"].as_str().context("no id")?;
+        ends_with(&cluster, 0, &["backup", "verify", id, "--restore"]).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_with_other_default_collations_is_not_added() -> Result<()> {
         let cluster = UpCluster::start(&ONE_SHARD, None).await?;
         let tuning =

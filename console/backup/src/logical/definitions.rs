@@ -194,15 +194,31 @@ pub(super) async fn create(
     Ok(lost.chain(notes).collect())
 }
 
-/// A view cannot be created on an object whose definer is missing or lacks privileges. So what views
-/// use is first created without its definer, and then again, from the outermost view inwards.
+/// The labels of the functions among `entries` that a stored program may call.
+fn called_functions(program: &DefinitionEntry, entries: &[DefinitionEntry]) -> Vec<String> {
+    let text = if program.kind == "VIEW" { String::new() } else { program.create.to_lowercase() };
+    let is_word = |it: char| it.is_alphanumeric() || it == '_';
+    let is_called = |name: &str| {
+        text.match_indices(name).any(|(at, _)| {
+            let rest = text[at + name.len()..].trim_start_matches(['`', '"']).trim_start();
+            !text[..at].ends_with(is_word) && rest.starts_with('(')
+        })
+    };
+    let functions =
+        entries.iter().filter(|it| it.kind == "FUNCTION" && !it.is_same_object(program));
+    functions.filter(|it| is_called(&it.name.to_lowercase())).map(DefinitionEntry::label).collect()
+}
+
+/// A view or a program cannot be created on an object whose definer is missing or lacks privileges. So what
+/// they use is first created without its definer, and then again, from the outermost object inwards.
 async fn create_all(
     session: &mut Session,
     entries: &[DefinitionEntry],
     databases: &[String],
 ) -> Result<Vec<(String, OperationError)>, OperationError> {
     let used_by = |all: &[DefinitionEntry]| {
-        all.iter().flat_map(objects::dependencies).collect::<BTreeSet<_>>()
+        let called = all.iter().flat_map(|it| called_functions(it, all));
+        all.iter().flat_map(objects::dependencies).chain(called).collect::<BTreeSet<_>>()
     };
     let (used, mut first, mut left) = (used_by(entries), entries.to_vec(), Vec::new());
     for entry in first.iter_mut().filter(|it| used.contains(&it.label())) {
