@@ -194,19 +194,24 @@ pub(super) async fn create(
     Ok(lost.chain(notes).collect())
 }
 
-/// The labels of the functions among `entries` that a stored program may call.
-fn called_functions(program: &DefinitionEntry, entries: &[DefinitionEntry]) -> Vec<String> {
+/// The labels of the functions and views among `entries` that a stored program may use.
+fn used_by_program(program: &DefinitionEntry, entries: &[DefinitionEntry]) -> Vec<String> {
     let text = if program.kind == "VIEW" { String::new() } else { program.create.to_lowercase() };
     let is_word = |it: char| it.is_alphanumeric() || it == '_';
-    let is_called = |name: &str| {
-        text.match_indices(name).any(|(at, _)| {
-            let rest = text[at + name.len()..].trim_start_matches(['`', '"']).trim_start();
-            !text[..at].ends_with(is_word) && rest.starts_with('(')
+    let is_used = |entry: &&DefinitionEntry| {
+        let name = entry.name.to_lowercase();
+        text.match_indices(&name).any(|(at, _)| {
+            let rest = &text[at + name.len()..];
+            let is_call = rest.trim_start_matches(['`', '"']).trim_start().starts_with('(');
+            !text[..at].ends_with(is_word)
+                && !rest.starts_with(is_word)
+                && (is_call || entry.kind == "VIEW")
         })
     };
-    let functions =
-        entries.iter().filter(|it| it.kind == "FUNCTION" && !it.is_same_object(program));
-    functions.filter(|it| is_called(&it.name.to_lowercase())).map(DefinitionEntry::label).collect()
+    let usable = |it: &&DefinitionEntry| {
+        matches!(&*it.kind, "FUNCTION" | "VIEW") && !it.is_same_object(program)
+    };
+    entries.iter().filter(usable).filter(is_used).map(DefinitionEntry::label).collect()
 }
 
 /// A view or a program cannot be created on an object whose definer is missing or lacks privileges. So what
@@ -217,8 +222,8 @@ async fn create_all(
     databases: &[String],
 ) -> Result<Vec<(String, OperationError)>, OperationError> {
     let used_by = |all: &[DefinitionEntry]| {
-        let called = all.iter().flat_map(|it| called_functions(it, all));
-        all.iter().flat_map(objects::dependencies).chain(called).collect::<BTreeSet<_>>()
+        let of_programs = all.iter().flat_map(|it| used_by_program(it, all));
+        all.iter().flat_map(objects::dependencies).chain(of_programs).collect::<BTreeSet<_>>()
     };
     let (used, mut first, mut left) = (used_by(entries), entries.to_vec(), Vec::new());
     for entry in first.iter_mut().filter(|it| used.contains(&it.label())) {
