@@ -85,8 +85,19 @@ impl Server {
 
     /// Reads an object's definition.
     pub(crate) async fn object(&mut self, kind: ObjectKind, name: &Name) -> Result<Object> {
-        // A view's definition omits the current database.
+        // A view's definition omits the current database, so a table could be taken for a CTE or another
+        // database's table of its name. MySQL would omit `information_schema` too.
+        let own = self.object_in(&name.0, kind, name).await?;
+        if kind != ObjectKind::View || own.definition.create.contains("`information_schema`.") {
+            return Ok(own);
+        }
+        let qualified = self.object_in("information_schema", kind, name).await?;
         self.use_database(&name.0).await?;
+        Ok(qualified)
+    }
+
+    async fn object_in(&mut self, current: &str, kind: ObjectKind, name: &Name) -> Result<Object> {
+        self.use_database(current).await?;
         self.run("SET character_set_results = binary").await?;
         let definition = object::read(self, &kind.word().to_uppercase(), &name.0, &name.1).await;
         self.run("SET NAMES utf8mb4").await?;

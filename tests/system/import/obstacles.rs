@@ -168,6 +168,26 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_view_keeps_a_table_apart_from_a_cte_of_its_name() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.big (id INT PRIMARY KEY)",
+            "INSERT INTO shop.big VALUES (10), (20), (30)",
+            "CREATE VIEW shop.v AS WITH big AS (SELECT id FROM shop.big WHERE id > 15) \
+             SELECT (SELECT SUM(id) FROM big) AS part, (SELECT SUM(id) FROM shop.big) AS total",
+        ];
+        source.run(&schema).await?;
+
+        import
+            .ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop")))
+            .await?;
+        let rows = sql::rows(&mut cluster.connect().await?, "SELECT * FROM shop.v").await?;
+        assert_eq!(rows, [["50", "60"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn keys_and_triggers_across_databases_stop_the_cutover() -> Result<()> {
         let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let schema = [
