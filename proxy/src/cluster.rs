@@ -2,6 +2,7 @@
 //! here knows about a session or an executor.
 
 pub mod auto_increment;
+pub(crate) mod built_in_functions;
 pub(crate) mod collations;
 pub(crate) mod context;
 pub(crate) mod definers;

@@ -120,7 +120,7 @@ fn kind(
     if let Some(kind) = of_database(cursor, database)? {
         return Ok(kind);
     }
-    if let Some(kind) = view::recognise(cursor, database, catalog)? {
+    if let Some(kind) = view::recognise(cursor, database)? {
         return Ok(kind);
     }
     if cursor.accept("CREATE SEQUENCE") {

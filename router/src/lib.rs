@@ -13,6 +13,7 @@ pub use shardline_lexer::digest;
 use shardline_syntax::{dialect, walk};
 pub mod expand;
 mod explain;
+pub mod function_names;
 #[cfg(test)]
 mod golden;
 pub use shardline_lexer as lexer;

@@ -69,6 +69,7 @@ impl<K: Ord, V: Clone> Memo<K, V> {
 pub(crate) struct Memos {
     pub(crate) procedures: Memo<TableName, DefinitionRow>,
     pub(crate) functions: Memo<TableName, DefinitionRow>,
+    pub(crate) built_in_functions: super::built_in_functions::BuiltInFunctions,
     /// For a time zone and a year, the days since the epoch on which an hour repeats.
     pub(crate) repeating_days: Memo<(String, i16), Vec<i64>>,
     /// The procedures with loops that have recently finished quickly.

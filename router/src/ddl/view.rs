@@ -6,11 +6,8 @@ use crate::{
     lexer::TokenKind,
     parse::Pieces,
     plan::{DdlKind, IfExists, Refusal},
-    planner::shape,
-    splice::{Edit, Splicer},
-    template::alias,
+    splice::Splicer,
 };
-use shardline_model::{catalog::Catalog, sql::quote_qualified};
 
 /// Options that precede the keyword VIEW; the shards keep only the algorithm.
 const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
@@ -19,7 +16,6 @@ const OPTIONS: &[&str] = &["ALGORITHM", "DEFINER", "SQL SECURITY"];
 pub(super) fn recognise(
     cursor: &mut Cursor<'_, '_>,
     database: Option<&str>,
-    catalog: &Catalog,
 ) -> Result<Option<DdlKind>, Refusal> {
     if cursor.accept("DROP VIEW") {
         return dropped(cursor, database).map(Some);
@@ -59,30 +55,11 @@ pub(super) fn recognise(
     let start = at.tokens.get(at.index).map_or(0, |token| token.span.start);
     let pieces = Pieces::from_tokens(at.tokens);
     let first = pieces.iter().position(|piece| piece.span.start == start).unwrap_or_default();
-    let edits = database.map(|database| qualified(&pieces, first, database, catalog));
-    let splicer =
-        Splicer { pieces: &pieces, edits: edits.unwrap_or_default().into(), params: None };
+    let splicer = Splicer { pieces: &pieces, edits: Vec::new().into(), params: None };
     let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
         Refusal::not_supported("the view definition is not UTF-8", "SET NAMES utf8mb4 first")
     })?;
     Ok(Some(DdlKind::CreateView { view, there, algorithm, body }))
-}
-
-/// Qualifies stored function calls, since the SELECT is also inlined in other databases.
-fn qualified(pieces: &Pieces<'_>, first: usize, database: &str, catalog: &Catalog) -> Vec<Edit> {
-    let calls = (first..pieces.len())
-        .filter(|at| pieces.is(at + 1, TokenKind::LeftParen) && !pieces.is(at - 1, TokenKind::Dot));
-    let edits = calls.filter_map(|at| {
-        let name = pieces.identifier(at)?;
-        catalog.function(database, &name)?;
-        let text = quote_qualified(database, &name);
-        Some(Edit { pieces: at..at + 1, text: text.into_bytes() })
-    });
-    let mut edits: Vec<Edit> = edits.collect();
-    let mut renamed = shape::unnamed(pieces);
-    renamed.retain(|item| edits.iter().any(|edit| item.contains(&edit.pieces.start)));
-    edits.extend(renamed.iter().map(|item| alias(pieces, item)));
-    edits
 }
 
 fn dropped(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<DdlKind, Refusal> {

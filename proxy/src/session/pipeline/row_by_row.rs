@@ -216,6 +216,9 @@ impl Session {
         };
         let calls_functions =
             calls::has_calls(&sql, self.exec.mode, self.exec.state.database(), &catalog);
+        if calls_functions {
+            self.refuse_built_in_names(&sql, &catalog).await?;
+        }
         // The second attempt comes back here if the statement has another reason to run row by row.
         if self.row_by_row.has_local_parents.take().is_none()
             && !calls_functions

@@ -9,10 +9,12 @@ use super::{
 };
 use crate::{
     cluster::{
+        built_in_functions,
         schema::{Definition, full_name, texts},
         schema_change::with_undo_collation,
     },
     error::{SqlError, failure::Failure, number},
+    execute::Executor,
     session::Session,
 };
 use shardline_model::{
@@ -26,6 +28,7 @@ use shardline_model::{
 use shardline_router::{
     definer::Clauses,
     expand,
+    function_names::qualify_in_view,
     lexer::SqlMode,
     plan::{IfExists, TableName},
 };
@@ -60,7 +63,8 @@ pub(super) async fn prepare_create_view(
         | (None, IfExists::Refused | IfExists::Kept | IfExists::Replaced) => {}
     }
     let shard = prepare::first_shard(catalog)?;
-    let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, body).await?;
+    let body = with_qualified_calls(&session.exec, body).await?;
+    let (definition, shown) = dry_run::dry_run_view(&mut session.exec, shard, view, &body).await?;
     let selects = expand::of_create(&shown.encoded).zip(expand::of_create(&shown.plain));
     let (select, plain) = selects.ok_or_else(|| {
         SqlError::not_supported(
@@ -100,6 +104,13 @@ pub(super) async fn prepare_create_view(
         ..of_view(view, create_sql(view, algorithm, &select))
     };
     Ok(PreparedDdl::Change(Box::new(wanted)))
+}
+
+async fn with_qualified_calls(exec: &Executor, body: &str) -> Result<String, SqlError> {
+    let Some(database) = exec.state.database() else { return Ok(body.to_owned()) };
+    let calls =
+        built_in_functions::resolve(&exec.shared, body.as_bytes(), exec.mode, database).await?;
+    qualify_in_view(body, exec.mode, database, &calls.stored).map_err(|it| SqlError::refused(&it))
 }
 
 /// Drops views one at a time, and reports the missing ones at the end.

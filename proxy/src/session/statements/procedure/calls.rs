@@ -7,6 +7,7 @@ use super::{
     subqueries::SubqueryReads,
 };
 use crate::{
+    cluster::built_in_functions,
     error::{SqlError, failure::Failure},
     execute::statement::Statement,
     session::Session,
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_model::catalog::Catalog;
 use shardline_programs::value::{TypedValue, Value};
-use shardline_router::{lexer::Lexer, naming};
+use shardline_router::{lexer::Lexer, naming, plan::TableName, side_effects};
 use shardline_rowwise::calls::{self, Evaluation, MARKER, Program, RowItem, Step, Template};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
@@ -66,6 +67,7 @@ impl Session {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         let sql = self.with_literals(&statement)?;
+        self.refuse_built_in_names(&sql, &catalog).await?;
         let mode = self.exec.mode;
         let found = calls::evaluation(&sql, mode, self.exec.state.database(), &catalog);
         match found.filter(|_| !self.row_by_row.is_step).ok_or_else(|| error.clone())? {
@@ -96,6 +98,30 @@ impl Session {
                 Ok(())
             }
         }
+    }
+
+    /// Fails if the proxy would interpret a stored function where a server calls a built-in one.
+    pub(crate) async fn refuse_built_in_names(
+        &mut self,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Result<(), SqlError> {
+        let Some(database) = self.exec.state.database() else { return Ok(()) };
+        let calls =
+            built_in_functions::resolve(&self.exec.shared, sql, self.exec.mode, database).await?;
+        for call in calls.built_in {
+            let function = TableName { database: database.to_owned(), table: call.name };
+            if side_effects::has_any(&function, catalog) {
+                let name = function.table;
+                return Err(SqlError::not_supported(
+                    format!(
+                        "a stored function that writes or uses session state has the name of built-in function {name}"
+                    ),
+                    format!("rename the stored function, or call it as {database}.{name}()"),
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Checks the privileges for all calls, made or not, as a server does.

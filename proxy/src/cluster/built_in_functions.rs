@@ -1,0 +1,77 @@
+//! Asks the servers which function names are built in. That depends on their version and plugins.
+
+use super::context::Shared;
+use crate::error::SqlError;
+use parking_lot::Mutex;
+use shardline_router::{
+    function_names::{self, CallName},
+    lexer::SqlMode,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of answers that are kept.
+const ANSWERS_MAX: usize = 16_384;
+/// The errors for a stored function's call without a database.
+const STORED: [u16; 3] = [1046, 1305, 1630];
+/// The errors for a built-in or loadable function's call without arguments.
+const BUILT_IN: [u16; 4] = [1064, 1123, 1210, 1582];
+
+/// Whether a name is built in, by server version.
+#[derive(Default)]
+pub(crate) struct BuiltInFunctions(Mutex<BTreeMap<(u32, CallName), bool>>);
+
+/// The unqualified calls in a statement that have the name of a stored function.
+#[derive(Default)]
+pub(crate) struct ResolvedCalls {
+    /// Those that call it.
+    pub(crate) stored: BTreeSet<CallName>,
+    /// Those that call a built-in function instead.
+    pub(crate) built_in: BTreeSet<CallName>,
+}
+
+/// Resolves the calls of a statement whose default database is `database`.
+///
+/// # Errors
+/// No shard responds.
+pub(crate) async fn resolve(
+    shared: &Shared,
+    sql: &[u8],
+    mode: SqlMode,
+    database: &str,
+) -> Result<ResolvedCalls, SqlError> {
+    let (answers, mut calls) = (&shared.memos.built_in_functions.0, ResolvedCalls::default());
+    for call in function_names::candidates(sql, mode, database, &shared.meta.catalog()) {
+        let key = (mode.server_version, call.clone());
+        let known = answers.lock().get(&key).copied();
+        let is_built_in = match known {
+            Some(known) => known,
+            None => ask(shared, &call).await?,
+        };
+        let mut answers = answers.lock();
+        if answers.len() >= ANSWERS_MAX {
+            answers.clear();
+        }
+        answers.insert(key, is_built_in);
+        if is_built_in { &mut calls.built_in } else { &mut calls.stored }.insert(call);
+    }
+    Ok(calls)
+}
+
+async fn ask(shared: &Shared, call: &CallName) -> Result<bool, SqlError> {
+    let (catalog, mut failure) = (shared.meta.catalog(), SqlError::no_shards());
+    let sql = format!("SELECT IF(0, {}, 0)", call.empty_call());
+    for shard in catalog.open_shards() {
+        let Err(error) = shared.distributed.control.query(shard, &sql).await else {
+            return Ok(true);
+        };
+        match error.number() {
+            Some(number) if STORED.contains(&number) => return Ok(false),
+            Some(number) if BUILT_IN.contains(&number) => return Ok(true),
+            _ => {
+                failure =
+                    SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
+            }
+        }
+    }
+    Err(failure)
+}

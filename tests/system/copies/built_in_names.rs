@@ -1,0 +1,60 @@
+//! A stored function with the name of a built-in one is called only by its qualified name.
+
+mod slow {
+    use crate::operations::json;
+    use anyhow::{Context, Result, ensure};
+    use shardline_tests::{UpCluster, sql};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_view_keeps_the_built_in_function_also_after_a_restore() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+            "INSERT INTO t VALUES (5)",
+            "CREATE FUNCTION sign(x INT) RETURNS INT DETERMINISTIC RETURN 77",
+            "CREATE FUNCTION `day`(x INT) RETURNS INT DETERMINISTIC RETURN 88",
+            "CREATE FUNCTION own(x INT) RETURNS INT DETERMINISTIC RETURN 99",
+            "CREATE VIEW v AS SELECT sign(id), `sign`(id) b, d.sign(id) c, day(20200103) e, `day`(id) f, own(id) FROM t",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let expected = [["1", "1", "77", "3", "88", "99"]];
+        assert_eq!(sql::rows(&mut client, "SELECT * FROM v").await?, expected);
+
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        json(&cluster, &["restore", "start", backup["id"].as_str().context("no id")?]).await?;
+        assert_eq!(sql::rows(&mut client, "SELECT * FROM d.v").await?, expected);
+        assert_eq!(sql::value(&mut client, "SELECT `own(id)` FROM d.v").await?, "99");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_function_that_writes_does_not_run_for_a_built_in_call() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+            "INSERT INTO t VALUES (5)",
+            "CREATE FUNCTION sign(x INT) RETURNS INT DETERMINISTIC BEGIN DELETE FROM t; RETURN 77; END",
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        for call in [
+            "SELECT sign(3)",
+            "SET @a = sign(3)",
+            "INSERT INTO t VALUES (sign(3))",
+            "UPDATE t SET id = sign(id)",
+        ] {
+            let refusal = format!("{:?}", sql::run(&mut client, &[call]).await);
+            ensure!(refusal.contains("the name of built-in function sign"), "{call}: {refusal}");
+        }
+        assert_eq!(sql::rows(&mut client, "SELECT * FROM t").await?, [["5"]]);
+        assert_eq!(sql::value(&mut client, "SELECT d.sign(3)").await?, "77");
+        Ok(())
+    }
+}
