@@ -1,4 +1,4 @@
-//! Finds the foreign keys and stored programs that tie imported databases to ones that stay on the source.
+//! Finds the foreign keys, views, stored programs and defaults that tie imported databases to ones that stay on the source.
 //! After a cutover, nothing enforces such a key, and such a program fails or writes to the old server.
 
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     server::Server,
 };
 use shardline_binlog::Family;
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, sql::quote_string};
 use shardline_router::lexer::{Lexer, TokenKind, Tokens, literal::unquote};
 use std::collections::BTreeSet;
 
@@ -54,23 +54,57 @@ pub(crate) async fn read(
         }
     }
 
-    use ObjectKind::{Event, Function, Procedure, Trigger};
     let known = BTreeSet::from_iter(others.iter().chain(databases).cloned());
-    for (database, kind) in
-        known.iter().flat_map(|it| [Trigger, Function, Procedure, Event].map(|kind| (it, kind)))
-    {
+    for database in &known {
         let is_apart =
             |used: &String| if is_imported(database) { is_other(used) } else { is_imported(used) };
-        for (name, _) in if_permitted(source.objects(database, kind).await)?.into_iter().flatten() {
-            let Some(object) = if_permitted(source.object(kind, &name).await)? else { continue };
-            let used = tokens(object.definition.create.as_bytes(), object.sql_mode())
-                .map(|it| used_databases(&it, &known))
-                .unwrap_or_default();
-            let label = format!("{} {name}", kind.word());
-            ties.found.extend(used.into_iter().filter(is_apart).map(|it| (label.clone(), it)));
+        for Definition { label, text, sql_mode } in definitions(source, database).await? {
+            let used = tokens(text.as_bytes(), &sql_mode).map(|it| used_databases(&it, &known));
+            let apart = used.into_iter().flatten().filter(is_apart);
+            ties.found.extend(apart.map(|it| (label.clone(), it)));
         }
     }
     Ok(ties)
+}
+
+/// SQL that a server stores.
+struct Definition {
+    label: String,
+    text: String,
+    sql_mode: String,
+}
+
+/// Reads those definitions in a database that can name another, and that the account may see.
+async fn definitions(source: &mut Server, database: &str) -> Result<Vec<Definition>> {
+    use ObjectKind::{Event, Function, Procedure, Trigger, View};
+    let mut all = Vec::new();
+    for kind in [Trigger, Function, Procedure, Event, View] {
+        for (name, _) in if_permitted(source.objects(database, kind).await)?.into_iter().flatten() {
+            let Some(object) = if_permitted(source.object(kind, &name).await)? else { continue };
+            let (label, sql_mode) =
+                (format!("{} {name}", kind.word()), object.sql_mode().to_owned());
+            all.push(Definition { label, text: object.definition.create, sql_mode });
+        }
+    }
+
+    let name = quote_string(database);
+    let packages = format!(
+        "SELECT routine_name, routine_definition, sql_mode FROM information_schema.routines \
+         WHERE routine_schema = {name} AND routine_type = 'PACKAGE BODY'"
+    );
+    // Only a sequence can be in a default.
+    let defaults = format!(
+        "SELECT table_name, column_default, '' FROM information_schema.columns WHERE table_schema = {name} \
+         AND column_default LIKE '%val(`%' AND column_default NOT LIKE '''%'"
+    );
+    for (noun, sql) in [("package", packages), ("a default of", defaults)] {
+        for [object, text, sql_mode] in
+            if_permitted(source.texts(&sql).await)?.into_iter().flatten()
+        {
+            all.push(Definition { label: format!("{noun} {database}.{object}"), text, sql_mode });
+        }
+    }
+    Ok(all)
 }
 
 fn if_permitted<T>(result: Result<T>) -> Result<Option<T>> {

@@ -198,7 +198,8 @@ mod slow {
             "CREATE TRIGGER shop.g AFTER INSERT ON shop.t FOR EACH ROW INSERT INTO cards.c VALUES (NEW.id)",
             "CREATE EVENT cards.e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DELETE FROM shop.t",
             "GRANT PROCESS ON *.* TO migrator",
-            "GRANT EVENT ON cards.* TO migrator",
+            "CREATE VIEW cards.v AS SELECT id FROM shop.t",
+            "GRANT EVENT, SELECT, SHOW VIEW ON cards.* TO migrator",
         ];
         source.run(&schema).await?;
         let arguments = source.arguments("shop");
@@ -210,12 +211,36 @@ mod slow {
             ("a foreign key of cards.c", "ALTER TABLE cards.c DROP FOREIGN KEY f"),
             ("event cards.e uses the database shop", "DROP EVENT cards.e"),
             ("trigger shop.g uses the database cards", "DROP TRIGGER shop.g"),
+            ("view cards.v uses the database shop", "DROP VIEW cards.v"),
         ] {
             let refusal = import.ends_with(1, "cutover 1 --old-server unchanged --yes").await?;
             ensure!(refusal.contains(object), "{refusal}");
             source.run(&[remedy]).await?;
         }
         import.ends_with(0, "cutover 1 --old-server unchanged --yes").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_packages_and_defaults_of_other_databases_are_named() -> Result<()> {
+        let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE DATABASE cards",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE SEQUENCE shop.s",
+            "CREATE TABLE cards.c (id INT PRIMARY KEY DEFAULT NEXTVAL(shop.s))",
+            "SET sql_mode = ORACLE",
+            "CREATE PACKAGE cards.p AS PROCEDURE x; END",
+            "CREATE PACKAGE BODY cards.p AS PROCEDURE x AS BEGIN DELETE FROM shop.t; END; END",
+            "GRANT SELECT ON *.* TO migrator",
+        ];
+        source.run(&schema).await?;
+
+        let checked = import.ends_with(0, &format!("check {}", source.arguments("shop"))).await?;
+        for object in ["a default of cards.c", "package cards.p"] {
+            ensure!(checked.contains(&format!("{object} uses the database shop")), "{checked}");
+        }
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]
