@@ -7,6 +7,7 @@ mod legacy_value;
 
 pub mod bucket;
 pub mod encryption;
+pub mod events;
 pub mod manifest;
 pub mod part;
 pub mod progress;
@@ -38,7 +39,6 @@ mod insert_pool;
 pub mod leftover;
 mod load;
 mod load_warnings;
-mod old_events;
 mod orphans;
 mod outside_keys;
 pub mod replace;

@@ -1,7 +1,10 @@
 //! Scheduled events. Only the catalog has them, one record each, so that no server runs one. A proxy
 //! claims an execution by replacing the record, which succeeds for one proxy only.
 
-use crate::{catalog::Catalog, change::Change, id::Epoch, record::Record, sql::quote_identifier};
+use crate::{
+    account::AccountName, catalog::Catalog, change::Change, id::Epoch, record::Record,
+    sql::quote_identifier,
+};
 use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -103,9 +106,9 @@ impl Event {
             text => format!(" COMMENT '{text}'"),
         };
         format!(
-            "CREATE DEFINER={}@`%` EVENT {} ON SCHEDULE {schedule} ON COMPLETION {}PRESERVE \
+            "CREATE DEFINER={} EVENT {} ON SCHEDULE {schedule} ON COMPLETION {}PRESERVE \
              {status}{comment} DO {}",
-            quote_identifier(&self.definer),
+            AccountName::of(&self.definer).in_sql(),
             quote_identifier(&self.name),
             if self.is_preserved { "" } else { "NOT " },
             self.body

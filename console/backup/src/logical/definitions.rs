@@ -2,8 +2,10 @@
 //! has the text and settings, and the catalog has the definers and the events.
 
 use super::{
+    events::DisabledEvents,
     manifest::{DefinitionEntry, Manifest, ObjectSettings},
     objects,
+    restore::Restored,
     session::Session,
     target::Target,
 };
@@ -12,7 +14,7 @@ use shardline_admin::error::OperationError;
 use shardline_model::{
     account::AccountName,
     catalog::Catalog,
-    event::{Event, EventStatus},
+    event::Event,
     id::ShardId,
     sql::{quote_identifier, quote_qualified},
 };
@@ -141,14 +143,16 @@ fn upgrade(entries: &[DefinitionEntry]) -> Vec<DefinitionEntry> {
 fn definer(entry: &DefinitionEntry, manifest: &Manifest) -> Option<String> {
     let Clauses { account, host, .. } = Clauses::of(entry.head().as_bytes(), SqlMode::default());
     let key = AccountName { user: account.as_ref()?, host: &host.unwrap_or_default() }.key();
-    if manifest.users.contains(&key) { Some(key) } else { account }
+    // The others come from the catalog, which keeps the host of a dropped account.
+    let is_resolved = manifest.is_exact() && entry.kind != "PROCEDURE";
+    if is_resolved || manifest.users.contains(&key) { Some(key) } else { account }
 }
 
-/// Creates the backup's objects. Returns notes on those that are not as they were.
+/// Creates the backup's objects, with its events disabled. Notes name those that are not as they were.
 pub(super) async fn create(
     target: &Target,
     manifest: &Manifest,
-) -> Result<Vec<String>, OperationError> {
+) -> Result<Restored, OperationError> {
     let (mut entries, databases) = (upgrade(&manifest.definitions), manifest.database_names());
     for entry in &mut entries {
         // A proxy ignores the host of an account that does not exist yet, unless it is in the name.
@@ -156,33 +160,26 @@ pub(super) async fn create(
             entry.set_definer(&format!("DEFINER={}@`%`", quote_identifier(&key)));
         }
     }
+    let (events, entries): (Vec<_>, Vec<_>) =
+        entries.into_iter().partition(|it| it.kind == "EVENT");
     let mut session = Session::for_schema_changes(target).await?;
     let mut rejected = create_all(&mut session, &entries, &databases).await?;
-    let (mut notes, mut missed) = (Vec::new(), Vec::new());
-    let is_created = |entry: &&DefinitionEntry| rejected.iter().all(|it| it.0 != entry.label());
-    let catalog = target.catalog().await?;
-    for entry in entries.iter().filter(|it| it.kind == "EVENT").filter(is_created) {
-        let was_enabled =
-            entry.create.split_once(" PRESERVE ").is_some_and(|it| it.1.starts_with("ENABLE"));
-        let status = catalog.event(&entry.database, &entry.name).map(|it| it.0.status);
-        if status.is_none() {
-            let mut kept = entry.clone();
-            kept.edit(|text| {
-                text.replacen(" COMPLETION NOT PRESERVE ", " COMPLETION PRESERVE ", 1)
-            });
-            missed.push(kept);
-        }
-        if status.is_none_or(|status| was_enabled && status != EventStatus::Enabled) {
-            notes.push(format!(
+    let (mut notes, mut to_enable) = (Vec::new(), Vec::new());
+    for entry in &events {
+        match create_event(&mut session, target, entry).await? {
+            CreatedEvent::Rejected(error) => rejected.push((entry.label(), error)),
+            CreatedEvent::Past => notes.push(format!(
                 "{} is past its time, so it is disabled and preserved; to run it, give it a new \
                  schedule with ALTER EVENT",
                 entry.label()
-            ));
+            )),
+            CreatedEvent::ToEnable(event) => to_enable.push(*event),
+            CreatedEvent::Disabled => {}
         }
     }
-    rejected.extend(objects::create(&mut session, &missed, &databases).await?);
     session.close().await;
-    let unknown = entries.iter().filter(|it| it.settings.is_none() && it.kind != "VIEW");
+    let unknown =
+        entries.iter().chain(&events).filter(|it| it.settings.is_none() && it.kind != "VIEW");
     if let Some(names) = names(&unknown.collect::<Vec<_>>()) {
         notes.push(format!(
             "a backup of format {} lacks SQL modes and character sets, so the defaults apply, and \
@@ -191,7 +188,44 @@ pub(super) async fn create(
         ));
     }
     let lost = rejected.iter().map(|(it, error)| format!("{LOST} {it}: {}", error.message));
-    Ok(lost.chain(notes).collect())
+    Ok(Restored { notes: lost.chain(notes).collect(), events: DisabledEvents(to_enable) })
+}
+
+/// The outcome of [`create_event`].
+enum CreatedEvent {
+    Rejected(OperationError),
+    /// Its last execution was due before now.
+    Past,
+    ToEnable(Box<Event>),
+    /// As it was in the backup.
+    Disabled,
+}
+
+async fn create_event(
+    session: &mut Session,
+    target: &Target,
+    entry: &DefinitionEntry,
+) -> Result<CreatedEvent, OperationError> {
+    let mut disabled = entry.clone();
+    disabled.disable("DISABLE");
+    let was_enabled = disabled.create != entry.create;
+    if let Some(error) = objects::create_one(session, &disabled).await? {
+        return Ok(CreatedEvent::Rejected(error));
+    }
+
+    Ok(match target.catalog().await?.event(&entry.database, &entry.name) {
+        Some(_) if !was_enabled => CreatedEvent::Disabled,
+        Some((event, _)) if event.next_unix_s.is_some() => CreatedEvent::ToEnable(Box::new(event)),
+        Some(_) => CreatedEvent::Past,
+        None => {
+            disabled.edit(|text| {
+                text.replacen(" COMPLETION NOT PRESERVE ", " COMPLETION PRESERVE ", 1)
+            });
+            objects::create_one(session, &disabled)
+                .await?
+                .map_or(CreatedEvent::Past, CreatedEvent::Rejected)
+        }
+    })
 }
 
 /// The labels of the functions and views among `entries` that a stored program may use.

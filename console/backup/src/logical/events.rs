@@ -1,5 +1,5 @@
-//! Stops the events of the databases that a restore replaces. They find their tables by name, and would
-//! change the restored rows.
+//! Keeps events from running during a restore. Those of a replaced database find their tables by name, and
+//! would change the restored rows. The backup's own need all its objects and accounts.
 
 use super::{progress::Progress, session::Session, target::Target};
 use shardline_admin::error::OperationError;
@@ -16,9 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The events that a restore has disabled.
 #[derive(Default)]
-pub(super) struct OldEvents(Vec<Event>);
+#[must_use]
+pub struct DisabledEvents(pub(super) Vec<Event>);
 
-impl OldEvents {
+impl DisabledEvents {
     /// Disables the events of `databases`, and waits until none runs.
     pub(super) async fn stop(
         &mut self,
@@ -83,8 +84,11 @@ impl OldEvents {
             .then(|| "a proxy that does not respond, and may be running an event".to_owned()))
     }
 
-    /// Enables them again, unless a client has altered them meanwhile.
-    pub(super) async fn resume(self, target: &Target) -> Result<(), OperationError> {
+    /// Enables them, unless a client has altered them meanwhile.
+    ///
+    /// # Errors
+    /// The metadata service is unavailable.
+    pub async fn enable(self, target: &Target) -> Result<(), OperationError> {
         for event in self.0 {
             let current = target.catalog().await?.event(&event.database, &event.name);
             if let Some((_, version)) = current.filter(|(it, _)| *it == event) {

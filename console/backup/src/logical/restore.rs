@@ -10,11 +10,12 @@ use super::{
         adapt_create_table, colocation, declare_period, global_indexes, keep_order_of_unique_keys,
         omit_unsupported_defaults, set_clause, shorten_damaged_defaults,
     },
-    definitions, foreign_keys,
+    definitions,
+    events::DisabledEvents,
+    foreign_keys,
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
-    old_events::OldEvents,
     orphans,
     progress::Progress,
     replace::{self, Replacement},
@@ -83,8 +84,15 @@ pub async fn has_programs(
         || catalog.events().iter().any(|it| it.0.database == name))
 }
 
-/// Restores a backup. The `replaced` databases keep their tables until all rows are loaded. Returns
-/// notes on objects that were not restored as they were.
+/// What a restore leaves to its caller.
+pub struct Restored {
+    /// Notes on objects that were not restored as they were.
+    pub notes: Vec<String>,
+    /// The backup's enabled events, which must wait for their definers.
+    pub events: DisabledEvents,
+}
+
+/// Restores a backup. The `replaced` databases keep their tables until all rows are loaded.
 ///
 /// # Errors
 /// A statement fails, a file is corrupt, or a row count differs. The restore can be rerun.
@@ -94,11 +102,11 @@ pub async fn restore(
     replaced: &[String],
     workers: usize,
     progress: &Arc<Progress>,
-) -> Result<Vec<String>, OperationError> {
+) -> Result<Restored, OperationError> {
     let manifest = &kept.manifest;
     let catalog = target.catalog().await?;
     let mut saved = Checkpoint::find(&catalog, manifest);
-    let mut notes = loop {
+    let Restored { mut notes, events } = loop {
         progress.check()?;
         let is_staged = match &saved {
             Some(saved) => {
@@ -113,7 +121,8 @@ pub async fn restore(
             let notes =
                 load_tables(kept, manifest.tables.clone(), target, saved.take(), workers, progress)
                     .await?;
-            Ok([notes, definitions::create(target, manifest).await?].concat())
+            let created = definitions::create(target, manifest).await?;
+            Ok(Restored { notes: [notes, created.notes].concat(), ..created })
         };
         match restored.await {
             Err(error) if error.code == NOT_RESUMABLE => {
@@ -127,7 +136,7 @@ pub async fn restore(
     progress.begin("checking foreign keys", 0);
     notes.extend(orphans::find(target, manifest, replaced).await?);
     notes.extend(losses(manifest).iter().map(|loss| format!("not in the backup: {loss}")));
-    Ok(notes)
+    Ok(Restored { notes, events })
 }
 
 async fn overwrite(
@@ -137,12 +146,12 @@ async fn overwrite(
     saved: Option<Checkpoint>,
     workers: usize,
     progress: &Arc<Progress>,
-) -> Result<Vec<String>, OperationError> {
+) -> Result<Restored, OperationError> {
     let manifest = &kept.manifest;
     let resumed =
         saved.as_ref().map(|it| it.table_names(&target.meta.catalog())).unwrap_or_default();
     let replacement = Replacement::begin(target, manifest, replaced, resumed).await?;
-    let mut events = OldEvents::default();
+    let mut events = DisabledEvents::default();
     let swapped = async {
         let notes =
             load_tables(kept, replacement.staged.clone(), target, saved, workers, progress).await?;
@@ -158,7 +167,7 @@ async fn overwrite(
                 tracing::warn!(%error, "cannot drop the tables of a failed restore; the next does");
             }
             let mut message = format!("no existing table was dropped: {}", error.message);
-            if events.resume(target).await.is_err() {
+            if events.enable(target).await.is_err() {
                 message +=
                     "; the databases' events stay disabled until you run ALTER EVENT .. ENABLE";
             }
@@ -167,11 +176,13 @@ async fn overwrite(
     };
     let finished = async {
         notes.extend(replacement.hand_over(&displaced).await?);
-        notes.extend(definitions::create(target, manifest).await?);
+        let created = definitions::create(target, manifest).await?;
+        notes.extend(created.notes);
         notes.extend(replacement.renamed_checks());
-        replacement.drop_displaced(&displaced).await.map(|more| notes.extend(more))
+        notes.extend(replacement.drop_displaced(&displaced).await?);
+        Ok(Restored { notes, events: created.events })
     };
-    finished.await.map_err(|error| {
+    finished.await.map_err(|error: OperationError| {
         let message = format!(
             "the rows are restored, but constraints and stored programs may be missing, so run the \
              restore again; the old tables are named {}*, in their database or the recycle bin: {}",
@@ -179,8 +190,7 @@ async fn overwrite(
             error.message
         );
         OperationError { message, ..error }
-    })?;
-    Ok(notes)
+    })
 }
 
 /// Creates, fills and indexes `entries`, which correspond to the manifest's tables. Returns notes.

@@ -80,7 +80,8 @@ pub async fn test_restore(
     let sandbox = Sandbox::start(&dir, &wanted, server, READY_MAX).await?;
     let target = sandbox.target().await?;
     let proved = async {
-        let mut findings = restore(kept, &target, &[], workers, progress).await?;
+        // The events stay disabled, or they would change the rows.
+        let mut findings = restore(kept, &target, &[], workers, progress).await?.notes;
         let recovery = begun.elapsed();
         findings.retain(|note| note.starts_with(LOST));
         findings.extend(compare(&kept.manifest, &target, workers, progress).await?);

@@ -5,7 +5,7 @@ use super::{
     manifest::{DefinitionEntry, Manifest, TableEntry},
 };
 use shardline_admin::error::OperationError;
-use shardline_model::sql::quote_identifier;
+use shardline_model::{catalog::Catalog, sql::quote_identifier};
 use shardline_syntax::ddl::ShownTable;
 
 /// Keeps only `tables`, which are `database.table` names, and their triggers. With `rename`, the one
@@ -45,6 +45,22 @@ pub fn select(
     if let Some((table, name)) = kept.first_mut().zip(rename) {
         table.create = renamed(&table.create, name);
         name.clone_into(&mut table.name);
+    }
+    Ok(())
+}
+
+/// Checks that the selected tables can get their triggers. A renamed table has kept the names of its own.
+///
+/// # Errors
+/// A table of the cluster has a trigger of such a name.
+pub fn check_trigger_names(manifest: &Manifest, catalog: &Catalog) -> Result<(), OperationError> {
+    for DefinitionEntry { database, name, .. } in &manifest.definitions {
+        let mut tables = catalog.tables().filter(|it| it.database == *database);
+        if let Some(table) = tables.find(|it| it.triggers().iter().any(|it| it.name == *name)) {
+            let message = format!("trigger {database}.{name} exists, on table {}", table.name);
+            return Err(OperationError::precondition("exists", message)
+                .hint("restore it under another name with --as NAME, or drop that trigger first"));
+        }
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use shardline_backup::logical::{
     progress::{Progress, ProgressView},
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
     restore::{has_programs, nonempty_databases, restore},
-    selection::select,
+    selection::{check_trigger_names, select},
     server_settings::CollationChanges,
     store,
     target::Target,
@@ -199,6 +199,9 @@ impl Recovery {
             let message = format!("table {} exists", table.full_name());
             return Err(OperationError::precondition("exists", message)
                 .hint("restore it under another name with --as NAME, or drop it first"));
+        }
+        if !request.tables.is_empty() {
+            check_trigger_names(&kept.manifest, &catalog)?;
         }
         Ok(kept)
     }
@@ -395,14 +398,15 @@ impl Recovery {
             view.databases.retain(|name| !plan.occupied.contains(name));
             self.put_task_record(&view).await?;
             let replaced = [&plan.occupied[..], &plan.leftover].concat();
-            notes.extend(
-                restore(&kept, &target, &replaced, workers, &running.control.progress).await?,
-            );
+            let restored =
+                restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
+            notes.extend(restored.notes);
             Box::pin(self.control.record_all_counters()).await;
             self.control.update_restored_tables(&self.control.catalog()).await;
             if request.configuration {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
+            restored.events.enable(&target).await?;
             notes.extend(missing_definers(&kept.manifest, &self.control.catalog()));
             Ok::<_, OperationError>(bounded(notes))
         };
