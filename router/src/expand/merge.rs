@@ -18,6 +18,7 @@ use crate::{
         shape::{self, SelectShape},
     },
     splice::{Edit, Splicer},
+    table_refs::table_selector,
     template::alias,
     walk::Walk,
 };
@@ -95,6 +96,8 @@ impl<'a> SimpleSelect<'a> {
 /// The parts of a view's SELECT, rewritten for one reference to the view.
 pub(super) struct MergedView {
     pub(super) from: Vec<u8>,
+    /// Any `PARTITION (..)` and `FOR SYSTEM_TIME ..` of its last table, after a space.
+    pub(super) selector: Vec<u8>,
     pub(super) condition: Option<Vec<u8>>,
     order: Option<Vec<u8>>,
     pub(super) columns: Vec<Column>,
@@ -146,13 +149,22 @@ impl MergedView {
             true => quote_identifier(name),
             false => quote_identifier(&format!("{name}${}", instance + 1)),
         };
-        let mut edits = Vec::new();
-        for (instance, found) in factors(plain.select)?.into_iter().enumerate() {
+        let (mut edits, mut selector) = (Vec::new(), Vec::new());
+        for (instance, Factor { name, end }) in factors(plain.select)?.into_iter().enumerate() {
             let table = plain.table(instance)?;
             let (database, own) =
                 (quote_identifier(&table.database), quote_identifier(&table.name));
-            let text = format!("{database}.{own} {}", alias(instance)).into_bytes();
-            edits.push(Edit { pieces: found, text });
+            let selected = table_selector(&pieces, name.end);
+            selector =
+                Vec::from_iter(selected.clone().flat_map(|at| [b" ", pieces.text(at)].concat()));
+            let text = [
+                format!("{database}.{own}").as_bytes(),
+                &selector,
+                b" ",
+                alias(instance).as_bytes(),
+            ]
+            .concat();
+            edits.push(Edit { pieces: name.start..end.max(selected.end), text });
         }
         if edits.len() != plain.facts.instances.len() {
             return None;
@@ -182,6 +194,7 @@ impl MergedView {
                 true => splicer.text(plain.from()),
                 false => in_parentheses(&splicer.text(plain.from())),
             },
+            selector,
             condition: shape.condition.clone().map(|condition| splicer.text(condition)),
             order: (!shape.order_by.is_empty()).then(|| splicer.text(shape.order_pieces.clone())),
             columns: columns.collect::<Option<_>>()?,
@@ -405,14 +418,20 @@ impl Visitor for ColumnReferenceFinder<'_> {
     }
 }
 
-/// The pieces of each table in FROM, with its alias.
-fn factors(select: &Select) -> Option<Vec<Range<usize>>> {
+/// The pieces of a table in FROM.
+struct Factor {
+    name: Range<usize>,
+    /// The end of its alias, or else of its name.
+    end: usize,
+}
+
+fn factors(select: &Select) -> Option<Vec<Factor>> {
     let mut factors = Factors { found: Vec::new() };
     select.from.walk(&mut factors).is_continue().then_some(factors.found)
 }
 
 struct Factors {
-    found: Vec<Range<usize>>,
+    found: Vec<Factor>,
 }
 
 impl Visitor for Factors {
@@ -422,11 +441,8 @@ impl Visitor for Factors {
         if let TableFactor::Table { name, alias, .. } = factor {
             let end = alias.as_ref().map(|alias| piece_of(&alias.name.span).map(|at| at + 1));
             let Some(place) = name_pieces(name) else { return ControlFlow::Break(()) };
-            match end {
-                None => self.found.push(place),
-                Some(Some(end)) => self.found.push(place.start..end),
-                Some(None) => return ControlFlow::Break(()),
-            }
+            let Some(end) = end.unwrap_or(Some(place.end)) else { return ControlFlow::Break(()) };
+            self.found.push(Factor { name: place, end });
         }
         ControlFlow::Continue(())
     }

@@ -103,7 +103,8 @@ pub(super) fn rewrite_to_base_table(
     // Not every server allows a table alias in DELETE and INSERT.
     let view = MergedView::of(select, &target.view, &table.name, reading.catalog)?;
     let own = [&table.database, &table.name].map(|name| quote_identifier(name)).join(".");
-    let mut edits = vec![Edit { pieces: target.with_alias.clone(), text: own.into_bytes() }];
+    let text = [own.as_bytes(), &view.selector].concat();
+    let mut edits = vec![Edit { pieces: target.with_alias.clone(), text }];
     for name in names(statement, pieces)?.into_iter().filter(|_| !of_query) {
         let text = view.columns.get(target.column(&name.parts())?)?.as_key();
         edits.push(Edit { pieces: name.place, text });

@@ -203,3 +203,20 @@ SELECT vf(id) FROM vs ORDER BY id;
 DROP FUNCTION vf;
 DROP VIEW vg;
 DROP TABLE vs;
+-- A view of some partitions reads and changes only those.
+CREATE TABLE vp (id INT NOT NULL PRIMARY KEY, k INT, KEY kd (k)) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (10), PARTITION p1 VALUES LESS THAN MAXVALUE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO vp VALUES (1, 1), (2, 2), (3, 3), (20, 1), (21, 2), (22, 3);
+CREATE VIEW vp_named AS SELECT * FROM vp PARTITION (p0) FORCE INDEX (kd);
+CREATE VIEW vp_aliased AS SELECT * FROM vp PARTITION (p0) x;
+CREATE VIEW vp_joined AS SELECT a.id, b.id AS other FROM vp PARTITION (p0) a JOIN vp PARTITION (p1) b ON a.k = b.k;
+#!loosely
+SELECT * FROM vp_named ORDER BY id;
+SELECT * FROM vp_aliased ORDER BY id;
+SELECT * FROM vp_aliased WHERE id = 20;
+SELECT * FROM vp_joined ORDER BY id;
+UPDATE vp_aliased SET k = k + 10;
+DELETE FROM vp_aliased WHERE k IN (1, 11);
+INSERT INTO vp_aliased VALUES (4, 4);
+SELECT * FROM vp ORDER BY id;
+DROP VIEW vp_named, vp_aliased, vp_joined;
+DROP TABLE vp;
