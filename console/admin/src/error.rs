@@ -93,6 +93,11 @@ impl fmt::Display for OperationError {
 }
 
 impl OperationError {
+    /// The number of the server's error that the message quotes.
+    pub fn server_number(&self) -> Option<u16> {
+        self.message.split_once("ERROR ")?.1.split(' ').next()?.parse().ok()
+    }
+
     /// Creates an error without a hint.
     pub fn new(problem: Problem, code: &str, message: impl Into<String>) -> Self {
         Self {

@@ -78,7 +78,7 @@ impl Counter<'_> {
 }
 
 /// A server, as the reader of definitions needs it.
-struct Definitions<'a>(&'a mut Server);
+pub(crate) struct Definitions<'a>(pub(crate) &'a mut Server);
 
 impl Query for Definitions<'_> {
     type Error = OperationError;

@@ -282,7 +282,7 @@ pub struct RestoreStartArguments {
     /// Also restore the accounts, console users, rules and settings that do not exist yet
     #[arg(long, env = "SHARDLINE_CONFIGURATION", value_parser = BoolishValueParser::new())]
     pub configuration: bool,
-    /// Restore definitions even if the servers' default collations change what they compute
+    /// Restore definitions even if the servers' default collations or built-in functions change what they compute
     #[arg(long, env = "SHARDLINE_FORCE", value_parser = BoolishValueParser::new())]
     pub force: bool,
     /// Number of sessions that write in parallel [default: 8]

@@ -58,6 +58,11 @@ impl<'a> AccountName<'a> {
         format!("'{}{SEPARATOR}{}'", self.user, self.host)
     }
 
+    /// Formats a `DEFINER` clause for a proxy, which otherwise ignores the host of a missing account.
+    pub fn exact_definer_clause(self) -> String {
+        format!("DEFINER={}@`%`", quote_identifier(&self.key()))
+    }
+
     /// Formats the name for SQL, with backticks.
     pub fn in_sql(self) -> String {
         format!("{}@{}", quote_identifier(self.user), quote_identifier(self.host))

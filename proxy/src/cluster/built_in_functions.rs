@@ -3,6 +3,7 @@
 use super::context::Shared;
 use crate::error::SqlError;
 use parking_lot::Mutex;
+use shardline_codec::built_in_functions::Resolution;
 use shardline_router::{
     function_names::{self, CallName},
     lexer::SqlMode,
@@ -11,10 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of answers that are kept.
 const ANSWERS_MAX: usize = 16_384;
-/// The errors for a stored function's call without a database.
-const STORED: [u16; 3] = [1046, 1305, 1630];
-/// The errors for a built-in or loadable function's call without arguments.
-const BUILT_IN: [u16; 4] = [1064, 1123, 1210, 1582];
 
 /// Whether a name is built in, by server version.
 #[derive(Default)]
@@ -59,19 +56,15 @@ pub(crate) async fn resolve(
 
 async fn ask(shared: &Shared, call: &CallName) -> Result<bool, SqlError> {
     let (catalog, mut failure) = (shared.meta.catalog(), SqlError::no_shards());
-    let sql = format!("SELECT IF(0, {}, 0)", call.empty_call());
+    let sql = Resolution::query(&call.empty_call());
     for shard in catalog.open_shards() {
         let Err(error) = shared.distributed.control.query(shard, &sql).await else {
             return Ok(true);
         };
-        match error.number() {
-            Some(number) if STORED.contains(&number) => return Ok(false),
-            Some(number) if BUILT_IN.contains(&number) => return Ok(true),
-            _ => {
-                failure =
-                    SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
-            }
+        if let Some(resolution) = error.number().and_then(Resolution::of_error) {
+            return Ok(resolution != Resolution::Stored);
         }
+        failure = SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string());
     }
     Err(failure)
 }

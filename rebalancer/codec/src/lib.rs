@@ -1,6 +1,7 @@
 //! Exact SQL for copies. What a server prints is not always what it stores: it rounds `FLOAT`,
 //! converts character sets, and replaces bytes in `SHOW CREATE TABLE`.
 
+pub mod built_in_functions;
 pub mod default_collations;
 pub mod definition;
 pub mod generated;

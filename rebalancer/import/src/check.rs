@@ -155,8 +155,14 @@ impl Importer {
         if settings::check(&sides, (&mut source, &mut cluster), settings, &mut checked).await? {
             let (mut source, catalog) = (sides.source.open().await?, self.fresh_catalog().await?);
             let dialect = cluster.dialect(&mut source).await?;
-            schema::check(&mut source, (catalog, &dialect), settings, options, &mut checked)
-                .await?;
+            schema::check(
+                (&mut source, &mut cluster),
+                (catalog, &dialect),
+                settings,
+                options,
+                &mut checked,
+            )
+            .await?;
         }
         let findings = &mut checked.report.findings;
         findings.sort_by_key(|finding| finding.severity);

@@ -88,6 +88,8 @@ pub(crate) fn for_cluster(object: &mut Object, source: &Server, catalog: &Catalo
     // The cluster would ignore the name of a backend account, and SQL SECURITY with it.
     if catalog.users.contains_key(&key) || is_backend_account(&name.user) {
         object.definition.set_definer(&format!("DEFINER={}", AccountName::of(&key).in_sql()));
+    } else if catalog.users.keys().all(|it| AccountName::of(it).user != name.user) {
+        object.definition.set_definer(&name.as_account().exact_definer_clause());
     }
 }
 

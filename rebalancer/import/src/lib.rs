@@ -13,6 +13,7 @@ mod row_text;
 mod shape;
 
 mod accounts;
+mod built_in_functions;
 mod definers;
 mod dialect;
 mod objects;

@@ -5,6 +5,7 @@
 //! triggers while it follows, as it would fire them for changes that include their effects.
 
 use crate::{
+    built_in_functions::changed_meaning,
     definers,
     dialect::Dialect,
     error::{ImportError, Result},
@@ -288,6 +289,9 @@ pub(crate) async fn sync(
                         definers::restore_recorded(&mut object, job);
                     }
                     Side::Cluster => {
+                        if let Some(reason) = changed_meaning(origin, target, &object).await? {
+                            return Ok(Err(format!("{reason}; rename it")));
+                        }
                         definers::for_cluster(&mut object, origin, &meta.catalog(), job.id)
                     }
                 }

@@ -1,14 +1,16 @@
-//! Finds the foreign keys, views, stored programs and defaults that tie imported databases to ones that stay on the source.
-//! After a cutover, nothing enforces such a key, and such a program fails or writes to the old server.
+//! Finds the foreign keys, views, stored programs and defaults that tie imported databases to ones that a
+//! cutover or rollback leaves behind. Then nothing enforces such a key, and such a program fails or writes
+//! to the wrong copy.
 
 use crate::{
     dialect::tokens,
     error::{ImportError, Result},
-    job::ObjectKind,
+    job::{Name, ObjectKind},
     server::Server,
 };
-use shardline_binlog::Family;
-use shardline_model::{catalog::Catalog, sql::quote_string};
+use shardline_binlog::{Family, literal};
+use shardline_codec::object::DefinitionEntry;
+use shardline_model::{catalog::Catalog, import::Side, sql::quote_string};
 use shardline_router::lexer::{Lexer, TokenKind, Tokens, literal::unquote};
 use std::collections::BTreeSet;
 
@@ -23,29 +25,33 @@ pub(crate) struct Ties {
     pub(crate) may_be_incomplete: bool,
 }
 
-/// Reads them. A database that the cluster has already is no other one.
+/// Reads them from the side that serves the databases.
 pub(crate) async fn read(
     source: &mut Server,
     databases: &[String],
     catalog: &Catalog,
 ) -> Result<Ties> {
     let is_imported = |name: &str| databases.iter().any(|it| it == name);
-    let is_other = |name: &str| {
-        !(is_imported(name)
-            || catalog.databases.contains_key(name)
-            || SYSTEM.contains(&&*name.to_lowercase()))
+    // Other imports may have taken a database to the same side.
+    let serving = source.side;
+    let side_of = |name: &str| match catalog.import_routes().find(|it| it.0.has(name)) {
+        Some((route, _)) => route.serving,
+        None if catalog.databases.contains_key(name) => Side::Cluster,
+        None => Side::Source,
     };
-    let mut others = BTreeSet::new();
-    for list in ["SHOW DATABASES", "SELECT DISTINCT database_name FROM mysql.innodb_table_stats"] {
-        let names = if_permitted(source.texts(list).await)?.into_iter().flatten();
-        others.extend(
-            names.map(|[name]| name).filter(|it| is_other(it) && !it.starts_with("_shardline")),
-        );
-    }
+    let is_other = |name: &str| {
+        !is_imported(name) && side_of(name) == serving && !SYSTEM.contains(&&*name.to_lowercase())
+    };
+    let (mut others, (keys, has_all_keys)) = match serving {
+        Side::Source => (source_databases(source).await?, foreign_keys(source).await?),
+        Side::Cluster => {
+            (catalog.databases.keys().cloned().collect(), (cluster_keys(catalog), true))
+        }
+    };
+    others.retain(|it| is_other(it) && !it.starts_with("_shardline"));
 
-    let mut ties = Ties::default();
-    let (keys, has_all_keys) = foreign_keys(source).await?;
-    ties.may_be_incomplete = !has_all_keys && !others.is_empty();
+    let mut ties =
+        Ties { may_be_incomplete: !has_all_keys && !others.is_empty(), ..Ties::default() };
     for [database, table, parent] in keys {
         if (is_imported(&database) && is_other(&parent))
             || (is_other(&database) && is_imported(&parent))
@@ -67,6 +73,25 @@ pub(crate) async fn read(
     Ok(ties)
 }
 
+/// Includes some that `SHOW DATABASES` hides from the account.
+async fn source_databases(source: &mut Server) -> Result<BTreeSet<String>> {
+    let mut all = BTreeSet::new();
+    for list in ["SHOW DATABASES", "SELECT DISTINCT database_name FROM mysql.innodb_table_stats"] {
+        all.extend(
+            if_permitted(source.texts(list).await)?.into_iter().flatten().map(|[name]| name),
+        );
+    }
+    Ok(all)
+}
+
+/// Like [`foreign_keys`], for the cluster.
+fn cluster_keys(catalog: &Catalog) -> Vec<[String; 3]> {
+    let keys =
+        catalog.tables().flat_map(|table| table.foreign_keys().iter().map(move |key| (table, key)));
+    keys.map(|(table, key)| [&table.database, &table.name, &key.parent_database].map(String::clone))
+        .collect()
+}
+
 /// SQL that a server stores.
 struct Definition {
     label: String,
@@ -83,11 +108,23 @@ async fn definitions(source: &mut Server, database: &str) -> Result<Vec<Definiti
             let Some(object) = if_permitted(source.object(kind, &name).await)? else { continue };
             let (label, sql_mode) =
                 (format!("{} {name}", kind.word()), object.sql_mode().to_owned());
-            all.push(Definition { label, text: object.definition.create, sql_mode });
+            all.push(Definition {
+                label,
+                text: in_utf8(source, object.definition).await?,
+                sql_mode,
+            });
         }
     }
 
     let name = quote_string(database);
+    let merges = format!(
+        "SELECT table_name FROM information_schema.tables WHERE table_schema = {name} AND engine = 'MRG_MyISAM'"
+    );
+    for [table] in if_permitted(source.texts(&merges).await)?.into_iter().flatten() {
+        let table = Name(database.to_owned(), table);
+        let text = if_permitted(source.create_table(&table).await)?.flatten().unwrap_or_default();
+        all.push(Definition { label: format!("table {table}"), text, sql_mode: String::new() });
+    }
     let packages = format!(
         "SELECT routine_name, routine_definition, sql_mode FROM information_schema.routines \
          WHERE routine_schema = {name} AND routine_type = 'PACKAGE BODY'"
@@ -105,6 +142,16 @@ async fn definitions(source: &mut Server, database: &str) -> Result<Vec<Definiti
         }
     }
     Ok(all)
+}
+
+async fn in_utf8(source: &mut Server, object: DefinitionEntry) -> Result<String> {
+    let charset = object.settings.as_ref().map_or("", |it| &it.character_set);
+    if object.create.is_ascii() || charset.is_empty() || charset.starts_with("utf8") {
+        return Ok(object.create);
+    }
+    let sql =
+        format!("SELECT CONVERT({} USING utf8mb4)", literal::text(charset, &object.statement()));
+    Ok(if_permitted(source.value(&sql).await)?.unwrap_or(object.create))
 }
 
 fn if_permitted<T>(result: Result<T>) -> Result<Option<T>> {
@@ -156,7 +203,7 @@ fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> 
         (is_certain || (is_likely && known.contains(&name))).then_some(name)
     };
     let mut used = Vec::from_iter((2..tokens.len()).filter_map(qualifier));
-    if (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE"])) {
+    if (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE", "CALL"])) {
         for at in (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::String)) {
             let text = [b"DO ", &*unquote(tokens.text(at), tokens.mode)].concat();
             let inner =
@@ -175,6 +222,12 @@ pub(crate) async fn refuse(
 ) -> Result<()> {
     match read(source, databases, catalog).await?.found.pop_first() {
         None => Ok(()),
+        Some((object, database)) if source.side == Side::Cluster => {
+            Err(ImportError::Blocked(format!(
+                "{object} uses the database {database}, and only one of them would return to the old server; \
+             drop that object, or pass --force"
+            )))
+        }
         Some((object, database)) => Err(ImportError::Blocked(format!(
             "{object} uses the database {database}, and only one of them is imported; import both \
              together, drop that object, or pass --force"

@@ -140,12 +140,14 @@ impl Link {
         check_ready(tracker, force, &objects::left_behind(&mut self.target, &tracker.job).await?)?;
         let mut primary = self.sides.writer(self.origin.side).open().await?;
         let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
+        if !force {
+            let (databases, catalog) =
+                (&tracker.job.settings.databases, tracker.importer.fresh_catalog().await?);
+            other_databases::refuse(&mut self.origin, databases, &catalog).await?;
+        }
         if is_cutover {
             if !force {
                 refuse_prepared_xa(&mut primary).await?;
-                let (databases, catalog) =
-                    (&tracker.job.settings.databases, tracker.importer.catalog());
-                other_databases::refuse(&mut self.origin, databases, &catalog).await?;
             }
             self.import_accounts(tracker).await?;
             self.record_definers(tracker).await?;

@@ -39,6 +39,37 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_function_that_mysql_has_built_in_is_restored_only_by_force() -> Result<()> {
+        let source = UpCluster::start(&ONE_SHARD, None).await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE FUNCTION d.sign(x INT) RETURNS INT DETERMINISTIC RETURN 7",
+            "CREATE FUNCTION d.is_uuid(x INT) RETURNS INT DETERMINISTIC RETURN 7",
+        ];
+        sql::run(&mut source.connect().await?, &setup).await?;
+        let place = source.dir().join("kept").display().to_string();
+        let backup = json(&source, &["backup", "create", "--to", &place]).await?;
+
+        let mysqld = mysql_programs()?.server.display().to_string();
+        let target =
+            UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
+        let restore = [
+            "restore",
+            "start",
+            backup["id"].as_str().context("no id")?,
+            "--from",
+            &place,
+            "--yes",
+        ];
+        let refusal = ends_with(&target, 1, &restore).await?;
+        ensure!(
+            refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(1 such"),
+            "{refusal}"
+        );
+        json(&target, &[&restore[..], &["--force"]].concat()).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_with_other_default_collations_restores_only_by_force() -> Result<()> {
         let cluster = UpCluster::start(&ONE_SHARD, None).await?;
         let mut client = cluster.connect().await?;

@@ -58,6 +58,7 @@ mod slow {
             "CREATE USER a@'10.%', a@'%'",
             "CREATE DEFINER = a@'10.%' VIEW d.v AS SELECT 1",
             "CREATE DEFINER = a@'10.%' EVENT d.e ON SCHEDULE AT '2037-01-01' DO DO 1",
+            "CREATE DEFINER = a@'10.%' PROCEDURE d.p() DO 1",
             "DROP USER a@'10.%'",
         ];
         sql::run(&mut client, &setup).await?;
@@ -65,7 +66,7 @@ mod slow {
         sql::run(&mut client, &["DROP DATABASE d"]).await?;
         json(&cluster, &["restore", "start", backup["id"].as_str().context("no id")?]).await?;
 
-        for show in ["SHOW CREATE VIEW d.v", "SHOW CREATE EVENT d.e"] {
+        for show in ["SHOW CREATE VIEW d.v", "SHOW CREATE EVENT d.e", "SHOW CREATE PROCEDURE d.p"] {
             let shown = sql::rows(&mut client, show).await?.concat().concat();
             ensure!(shown.contains("DEFINER=`a`@`10.%`"), "{shown}");
         }
@@ -78,7 +79,7 @@ mod slow {
         let mut client = cluster.connect().await?;
         let setup = [
             "CREATE DATABASE d",
-            "CREATE TABLE d.t (id INT PRIMARY KEY)",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, up INT, CONSTRAINT k FOREIGN KEY (up) REFERENCES d.t (id))",
             "CREATE TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW SET NEW.id = 7",
         ];
         sql::run(&mut client, &setup).await?;
@@ -90,9 +91,36 @@ mod slow {
         let refusal = ends_with(&cluster, 5, &restore).await?;
         ensure!(refusal.contains("trigger d.g exists, on table old"), "{refusal}");
         sql::run(&mut client, &["DROP TRIGGER d.g"]).await?;
+        let refusal = ends_with(&cluster, 5, &restore).await?;
+        ensure!(refusal.contains("foreign key d.k exists, on table old"), "{refusal}");
+        sql::run(&mut client, &["ALTER TABLE d.old DROP FOREIGN KEY k"]).await?;
         json(&cluster, &restore).await?;
-        sql::run(&mut client, &["INSERT INTO d.t VALUES (1)"]).await?;
+        sql::run(&mut client, &["INSERT INTO d.t (id) VALUES (1)"]).await?;
         assert_eq!(sql::value(&mut client, "SELECT id FROM d.t").await?, "7");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_single_tables_trigger_keeps_the_collation_that_it_inherited() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_bin",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, s VARCHAR(30))",
+            "CREATE TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW BEGIN DECLARE v CHAR; SET NEW.s = COLLATION(v); END",
+            "ALTER DATABASE d COLLATE utf8mb4_general_ci",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        sql::run(&mut client, &["DROP TABLE d.t"]).await?;
+        json(
+            &cluster,
+            &["restore", "start", backup["id"].as_str().context("no id")?, "--table", "d.t"],
+        )
+        .await?;
+
+        sql::run(&mut client, &["INSERT INTO d.t (id) VALUES (1)"]).await?;
+        assert_eq!(sql::value(&mut client, "SELECT s FROM d.t").await?, "utf8mb4_bin");
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod accounts;
 mod last_copy;
 mod legacy_objects;
 mod life;
+mod name_resolution;
 mod obstacles;
 mod pass_through;
 mod schema_changes;

@@ -12,11 +12,7 @@ use super::{
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_admin::error::OperationError;
 use shardline_model::{
-    account::AccountName,
-    catalog::Catalog,
-    event::Event,
-    id::ShardId,
-    sql::{quote_identifier, quote_qualified},
+    account::AccountName, catalog::Catalog, event::Event, id::ShardId, sql::quote_qualified,
 };
 use shardline_router::{definer::Clauses, lexer::SqlMode, trigger::unwrap_body, utf8_literal};
 use std::collections::{BTreeMap, BTreeSet};
@@ -139,13 +135,16 @@ fn upgrade(entries: &[DefinitionEntry]) -> Vec<DefinitionEntry> {
     all
 }
 
-/// The catalog's key of an object's definer, as the backup's cluster resolved it.
-fn definer(entry: &DefinitionEntry, manifest: &Manifest) -> Option<String> {
+/// The catalog's key of the definer that an object names.
+fn named_definer(entry: &DefinitionEntry) -> Option<String> {
     let Clauses { account, host, .. } = Clauses::of(entry.head().as_bytes(), SqlMode::default());
-    let key = AccountName { user: account.as_ref()?, host: &host.unwrap_or_default() }.key();
-    // The others come from the catalog, which keeps the host of a dropped account.
-    let is_resolved = manifest.is_exact() && entry.kind != "PROCEDURE";
-    if is_resolved || manifest.users.contains(&key) { Some(key) } else { account }
+    Some(AccountName { user: &account?, host: &host.unwrap_or_default() }.key())
+}
+
+/// The key of the account that it ran as. Without one for its host, that is the one for any host.
+fn effective_definer(entry: &DefinitionEntry, manifest: &Manifest) -> Option<String> {
+    let key = named_definer(entry)?;
+    Some(if manifest.users.contains(&key) { key } else { AccountName::of(&key).user.to_owned() })
 }
 
 /// Creates the backup's objects, with its events disabled. Notes name those that are not as they were.
@@ -155,9 +154,13 @@ pub(super) async fn create(
 ) -> Result<Restored, OperationError> {
     let (mut entries, databases) = (upgrade(&manifest.definitions), manifest.database_names());
     for entry in &mut entries {
-        // A proxy ignores the host of an account that does not exist yet, unless it is in the name.
-        if let Some(key) = definer(entry, manifest).filter(|it| AccountName::of(it).user != it) {
-            entry.set_definer(&format!("DEFINER={}@`%`", quote_identifier(&key)));
+        let key = if manifest.is_exact() {
+            named_definer(entry)
+        } else {
+            effective_definer(entry, manifest)
+        };
+        if let Some(key) = key.filter(|it| AccountName::of(it).user != it) {
+            entry.set_definer(&AccountName::of(&key).exact_definer_clause());
         }
     }
     let (events, entries): (Vec<_>, Vec<_>) =
@@ -286,7 +289,7 @@ pub(super) const LOST: &str = "cannot restore";
 pub fn missing_definers(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {
     let mut missing: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for entry in &manifest.definitions {
-        let account = definer(entry, manifest).filter(|it| manifest.users.contains(it));
+        let account = effective_definer(entry, manifest).filter(|it| manifest.users.contains(it));
         if let Some(account) = account.filter(|it| !catalog.users.contains_key(it)) {
             missing.entry(account).or_default().push(entry);
         }

@@ -44,12 +44,15 @@ pub struct Manifest {
     /// Public keys that the rows are encrypted to; empty if the backup is not encrypted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recipients: Vec<String>,
-    /// Whether the shards ran MariaDB. Like the next field, it is stored with the server settings.
+    /// Whether the shards ran MariaDB. Like the next fields, it is stored with the server settings.
     #[serde(skip)]
     pub is_mariadb: bool,
     /// The shards' default collations; none in the backups of earlier releases.
     #[serde(skip)]
     pub default_collations: DefaultCollations,
+    /// The lowercase names of its functions that the shards also had built in.
+    #[serde(skip)]
+    pub hidden_functions: std::collections::BTreeSet<String>,
 }
 
 /// A database in a backup.

@@ -6,7 +6,7 @@ use super::{
 };
 use shardline_admin::error::OperationError;
 use shardline_model::{catalog::Catalog, sql::quote_identifier};
-use shardline_syntax::ddl::ShownTable;
+use shardline_syntax::{ddl::ShownTable, trigger::with_database_collation};
 
 /// Keeps only `tables`, which are `database.table` names, and their triggers. With `rename`, the one
 /// table gets that name in its database, and has no foreign keys or triggers.
@@ -17,6 +17,7 @@ pub fn select(
     manifest: &mut Manifest,
     tables: &[String],
     rename: Option<&str>,
+    catalog: &Catalog,
 ) -> Result<(), OperationError> {
     if rename.is_some() && tables.len() != 1 {
         return Err(OperationError::usage(
@@ -38,9 +39,9 @@ pub fn select(
     manifest
         .definitions
         .retain(|one| rename.is_none() && kept.iter().any(|it| is_trigger_of(one, it)));
-    // The database is in use, so its collation must not change even briefly.
-    for settings in manifest.definitions.iter_mut().filter_map(|it| it.settings.as_mut()) {
-        settings.database_collation.clear();
+    for trigger in &mut manifest.definitions {
+        let current = catalog.databases.get(&trigger.database).map(|it| it.collation.as_str());
+        keep_inherited_collation(trigger, current, manifest.is_mariadb);
     }
     if let Some((table, name)) = kept.first_mut().zip(rename) {
         table.create = renamed(&table.create, name);
@@ -49,17 +50,46 @@ pub fn select(
     Ok(())
 }
 
-/// Checks that the selected tables can get their triggers. A renamed table has kept the names of its own.
+/// The database is in use, so its `current` collation must not change even briefly. The trigger's text
+/// therefore names the one that its variables had.
+fn keep_inherited_collation(
+    trigger: &mut DefinitionEntry,
+    current: Option<&str>,
+    is_mariadb: bool,
+) {
+    let Some(settings) = trigger.settings.as_mut().filter(|_| current.is_some()) else { return };
+    let (inherited, sql_mode) =
+        (std::mem::take(&mut settings.database_collation), settings.sql_mode.clone());
+    if !inherited.is_empty() && current != Some(&inherited) {
+        trigger.edit(|text| with_database_collation(text, &sql_mode, &inherited, is_mariadb));
+    }
+}
+
+/// Checks that the selected tables can get their triggers and foreign keys. A renamed table has kept the
+/// names of its own.
 ///
 /// # Errors
-/// A table of the cluster has a trigger of such a name.
-pub fn check_trigger_names(manifest: &Manifest, catalog: &Catalog) -> Result<(), OperationError> {
+/// A table of the cluster has one of such a name.
+pub fn check_free_names(manifest: &Manifest, catalog: &Catalog) -> Result<(), OperationError> {
     for DefinitionEntry { database, name, .. } in &manifest.definitions {
         let mut tables = catalog.tables().filter(|it| it.database == *database);
         if let Some(table) = tables.find(|it| it.triggers().iter().any(|it| it.name == *name)) {
             let message = format!("trigger {database}.{name} exists, on table {}", table.name);
             return Err(OperationError::precondition("exists", message)
                 .hint("restore it under another name with --as NAME, or drop that trigger first"));
+        }
+    }
+    for TableEntry { database, create, .. } in &manifest.tables {
+        for key in ShownTable::parse(create).foreign_keys(database) {
+            let mut tables = catalog.tables().filter(|it| it.database == *database);
+            if let Some(table) =
+                tables.find(|it| it.foreign_keys().iter().any(|it| it.name == key.name))
+            {
+                let message =
+                    format!("foreign key {database}.{} exists, on table {}", key.name, table.name);
+                return Err(OperationError::precondition("exists", message)
+                    .hint("restore it under another name with --as NAME, or drop that key first"));
+            }
         }
     }
     Ok(())

@@ -4,11 +4,14 @@
 use super::{manifest::Manifest, session::Session, target::Target};
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
-use shardline_codec::{default_collations::DefaultCollations, stopwords::Stopwords};
+use shardline_codec::{
+    built_in_functions, default_collations::DefaultCollations, stopwords::Stopwords,
+};
+use std::collections::BTreeSet;
 
-/// What to do about [`CollationChanges`].
-const REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 with \
-     that version's character_set_collations; --force restores these objects as they are";
+const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
+     with that version's character_set_collations";
+const FUNCTION_REMEDY: &str = "restore on the server version that the backup is from";
 
 /// Format 1 of those settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +21,8 @@ pub struct ServerSettings {
     pub is_mariadb: bool,
     /// Their default collations.
     pub default_collations: DefaultCollations,
+    /// See [`Manifest::hidden_functions`].
+    pub hidden_functions: BTreeSet<String>,
     /// The stopwords of each table, in the order of [`Manifest::tables`].
     pub stopwords: Vec<Option<Stopwords>>,
 }
@@ -45,6 +50,7 @@ impl Manifest {
         let server_settings = ServerSettings {
             is_mariadb: self.is_mariadb,
             default_collations: self.default_collations.clone(),
+            hidden_functions: self.hidden_functions.clone(),
             stopwords: self.tables.iter().map(|it| it.stopwords.clone()).collect(),
         };
         serde_json::to_vec_pretty(&ManifestFile { manifest: self, server_settings })
@@ -55,9 +61,14 @@ impl Manifest {
     /// # Errors
     /// The text is no manifest.
     pub fn from_json(text: &[u8]) -> serde_json::Result<Self> {
-        let ServerSettings { is_mariadb, default_collations, stopwords } =
+        let ServerSettings { is_mariadb, default_collations, hidden_functions, stopwords } =
             serde_json::from_slice::<SettingsField>(text)?.server_settings;
-        let mut manifest = Self { is_mariadb, default_collations, ..serde_json::from_slice(text)? };
+        let mut manifest = Self {
+            is_mariadb,
+            default_collations,
+            hidden_functions,
+            ..serde_json::from_slice(text)?
+        };
         for (table, stopwords) in manifest.tables.iter_mut().zip(stopwords) {
             table.stopwords = stopwords;
         }
@@ -71,16 +82,29 @@ pub(super) async fn default_collations(
     Ok(DefaultCollations::of_rows(&server.texts(&DefaultCollations::query()).await?))
 }
 
-/// The objects of a backup that would compare strings differently in a cluster.
-#[derive(Debug)]
-pub struct CollationChanges {
-    /// A note for each.
-    pub notes: Vec<String>,
-    /// Between the families, no setting avoids that.
-    is_avoidable: bool,
+pub(super) async fn hidden_functions(
+    server: &mut Session,
+    manifest: &Manifest,
+) -> Result<BTreeSet<String>, OperationError> {
+    let functions = manifest.definitions.iter().filter(|it| it.kind == "FUNCTION");
+    let names = functions.map(|it| it.name.clone()).collect();
+    built_in_functions::hidden(server, &names, OperationError::server_number).await
 }
 
-impl CollationChanges {
+/// The objects of a backup that would compute something else on a cluster's servers.
+#[derive(Debug)]
+pub struct ChangedObjects {
+    /// A note for each whose strings get another collation.
+    collations: Vec<String>,
+    /// A note for each function whose name is built in on only one side.
+    functions: Vec<String>,
+    /// Between the families, no setting keeps the collations.
+    is_same_family: bool,
+    /// An earlier release has not recorded the servers' settings.
+    is_certain: bool,
+}
+
+impl ChangedObjects {
     /// Finds them.
     ///
     /// # Errors
@@ -88,7 +112,8 @@ impl CollationChanges {
     pub async fn find(manifest: &Manifest, target: &Target) -> Result<Self, OperationError> {
         let mut server = target.server(&target.catalog().await?, None).await?;
         let changed = manifest.default_collations.changes(&default_collations(&mut server).await?);
-        let is_avoidable = server.is_mariadb().await? == manifest.is_mariadb;
+        let hidden = hidden_functions(&mut server, manifest).await?;
+        let is_same_family = server.is_mariadb().await? == manifest.is_mariadb;
         server.close().await;
 
         let tables = manifest.tables.iter().filter_map(|table| {
@@ -101,7 +126,21 @@ impl CollationChanges {
         let note = |(object, reason)| {
             format!("{object} compares strings differently on these servers: {reason}")
         };
-        Ok(Self { notes: tables.chain(programs).map(note).collect(), is_avoidable })
+        let collations = tables.chain(programs).map(note).collect();
+
+        let functions =
+            manifest.definitions.iter().filter(|it| it.kind == "FUNCTION").filter_map(|it| {
+                let name = it.name.to_lowercase();
+                let reason =
+                    match [&manifest.hidden_functions, &hidden].map(|all| all.contains(&name)) {
+                        [false, true] => "is hidden by a built-in function or a keyword",
+                        [true, false] => "is called in place of a built-in function",
+                        _ => return None,
+                    };
+                Some(format!("{} {reason} on these servers", it.label()))
+            });
+        let is_certain = manifest.default_collations != DefaultCollations::default();
+        Ok(Self { collations, functions: functions.collect(), is_same_family, is_certain })
     }
 
     /// Fails if other servers or settings would keep the objects as they are.
@@ -109,10 +148,24 @@ impl CollationChanges {
     /// # Errors
     /// They would.
     pub fn refuse_avoidable(&self) -> Result<(), OperationError> {
-        let Some(first) = self.notes.first().filter(|_| self.is_avoidable) else { return Ok(()) };
-        let message =
-            format!("nothing was changed: {first} ({} such objects); {REMEDY}", self.notes.len());
-        Err(OperationError::precondition("collation", message))
+        let (code, notes, remedy) = if self.is_same_family && !self.collations.is_empty() {
+            ("collation", &self.collations, COLLATION_REMEDY)
+        } else if self.is_certain && !self.functions.is_empty() {
+            ("function", &self.functions, FUNCTION_REMEDY)
+        } else {
+            return Ok(());
+        };
+        let message = format!(
+            "nothing was changed: {} ({} such objects); {remedy}; --force restores these objects as they are",
+            notes[0],
+            notes.len()
+        );
+        Err(OperationError::precondition(code, message))
+    }
+
+    /// Returns a note for each.
+    pub fn into_notes(self) -> Vec<String> {
+        [self.collations, self.functions].concat()
     }
 }
 

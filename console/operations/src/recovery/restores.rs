@@ -18,8 +18,8 @@ use shardline_backup::logical::{
     progress::{Progress, ProgressView},
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
     restore::{has_programs, nonempty_databases, restore},
-    selection::{check_trigger_names, select},
-    server_settings::CollationChanges,
+    selection::{check_free_names, select},
+    server_settings::ChangedObjects,
     store,
     target::Target,
 };
@@ -55,7 +55,7 @@ pub struct RestoreRequest {
     pub tables: Vec<String>,
     /// Another name for the one table in `tables`. It then has no foreign keys or triggers.
     pub rename: Option<String>,
-    /// Restore definitions even if the servers' default collations change what they compute.
+    /// Restore definitions even if the servers' default collations or built-in functions change what they compute.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
@@ -191,8 +191,8 @@ impl Recovery {
         }
         let mut kept = self.store(&place)?.open(&request.backup).await?;
         kept.identities = keys(request.identity.as_deref())?;
-        select(&mut kept.manifest, &request.tables, request.rename.as_deref())?;
         let catalog = self.control.catalog();
+        select(&mut kept.manifest, &request.tables, request.rename.as_deref(), &catalog)?;
         let mut selected = kept.manifest.tables.iter().filter(|_| !request.tables.is_empty());
         selected.clone().try_for_each(|it| check_not_following(&catalog, &it.database))?;
         if let Some(table) = selected.find(|it| catalog.table(&it.database, &it.name).is_some()) {
@@ -201,7 +201,7 @@ impl Recovery {
                 .hint("restore it under another name with --as NAME, or drop it first"));
         }
         if !request.tables.is_empty() {
-            check_trigger_names(&kept.manifest, &catalog)?;
+            check_free_names(&kept.manifest, &catalog)?;
         }
         Ok(kept)
     }
@@ -254,7 +254,7 @@ impl Recovery {
         let plan = self.build_restore_plan(&kept, request).await?;
         if request.dry_run {
             self.check_restore(&kept, request, &plan)?;
-            collation_notes(&kept, &self.target(self.own_login()?), request).await?;
+            changed_objects(&kept, &self.target(self.own_login()?), request).await?;
         }
         Ok(plan)
     }
@@ -377,7 +377,7 @@ impl Recovery {
         let RestoreTask { plan, kept, target, workers, request } = work;
         let begun = Instant::now();
         let restored = async {
-            let mut notes = collation_notes(&kept, &target, &request).await?;
+            let mut notes = changed_objects(&kept, &target, &request).await?;
             refuse_damaged(&kept, workers, &running.control.progress).await?;
             for name in plan.leftover.iter().filter(|_| !request.overwrite) {
                 let source = self
@@ -439,17 +439,17 @@ fn work_name(id: &str) -> String {
     format!("restore {id}")
 }
 
-/// Names the objects whose collation would change, or fails for them.
-async fn collation_notes(
+/// Names the objects that would compute something else, or fails for them.
+async fn changed_objects(
     kept: &store::StoredBackup,
     target: &Target,
     request: &RestoreRequest,
 ) -> Result<Vec<String>, OperationError> {
-    let changes = CollationChanges::find(&kept.manifest, target).await?;
+    let changes = ChangedObjects::find(&kept.manifest, target).await?;
     if !request.force {
         changes.refuse_avoidable()?;
     }
-    Ok(changes.notes)
+    Ok(changes.into_notes())
 }
 
 async fn refuse_damaged(

@@ -101,6 +101,7 @@ impl Topology {
             new_server::refuse_other_zone(&mut target, &mut from).await?;
         }
         new_server::refuse_other_collations(&mut target, &mut from).await?;
+        new_server::refuse_other_functions(&catalog, &mut target, &mut from).await?;
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,

@@ -2,9 +2,12 @@
 //! objects that this cluster created there are ever dropped.
 
 use super::Topology;
-use crate::control::schema_copy;
+use crate::{control::schema_copy, counters::Definitions};
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_codec::default_collations::{ChangedDefault, DefaultCollations};
+use shardline_codec::{
+    built_in_functions::hidden,
+    default_collations::{ChangedDefault, DefaultCollations},
+};
 use shardline_meta_client::generation::ClusterIdentity;
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
@@ -105,6 +108,23 @@ pub(super) async fn refuse_other_collations(
     Err(OperationError::precondition("collation", message).hint(
         "use the shards' server version, or start it with their character_set_collations and old_mode",
     ))
+}
+
+/// Refuses a server on which the same call would run another function.
+pub(super) async fn refuse_other_functions(
+    catalog: &Catalog,
+    new: &mut Server,
+    existing: &mut Server,
+) -> Result<(), OperationError> {
+    let names = catalog.functions().map(|(_, name, _)| name.to_owned()).collect();
+    let own = hidden(&mut Definitions(new), &names, OperationError::server_number).await?;
+    let expected =
+        hidden(&mut Definitions(existing), &names, OperationError::server_number).await?;
+    let Some(name) = own.symmetric_difference(&expected).next() else { return Ok(()) };
+    let message =
+        format!("the name of stored function {name} is built in on only some of the servers");
+    Err(OperationError::precondition("function", message)
+        .hint("use the shards' server version, or rename the function"))
 }
 
 impl Topology {

@@ -1,11 +1,14 @@
 //! Reads the source's accounts and roles.
 
-use super::grants::{Grants, SourceName};
+use super::{
+    grants::{Grants, SourceName},
+    patterns::precedes,
+};
 use crate::{definers::NO_SUCH_GRANT, dialect, error::Result, server::Server};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
 use shardline_binlog::Family;
-use shardline_model::{account::ANY_HOST, catalog::User, roles::Requirement};
-use shardline_router::cursor::Cursor;
+use shardline_model::{account::ANY_HOST, catalog::User, pattern, roles::Requirement};
+use shardline_router::{cursor::Cursor, utf8_literal};
 use shardline_wire::auth::Sha2Verifier;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,10 +55,20 @@ pub(super) async fn read(
         if !seen.insert(name.clone()) {
             continue;
         }
-        match server.texts::<1>(&format!("SHOW GRANTS FOR {}", name.in_sql())).await {
+        let mut account = name.clone();
+        let mut shown = show_grants(server, &account).await;
+        if shown.as_ref().is_err_and(|it| it.code() == Some(NO_SUCH_GRANT))
+            && definers.contains(&name)
+            && !all.logins.contains_key(&name)
+            && let Some(matching) = matching_account(server, &name).await?
+        {
+            shown = show_grants(server, &matching).await;
+            account = matching;
+        }
+        match shown {
             Ok(lines) => {
-                let mut grants = Grants::parse(&lines.concat(), Some(&name));
-                settings.apply(&name, &mut grants);
+                let mut grants = Grants::parse(&lines, Some(&account));
+                settings.apply(&account, &mut grants);
                 names.extend(grants.roles.keys().cloned());
                 all.grants.insert(name, grants);
             }
@@ -69,6 +82,25 @@ pub(super) async fn read(
     all.public = all.grants.remove(&public).unwrap_or_default();
     all.logins.remove(&public);
     Ok(all)
+}
+
+async fn show_grants(server: &mut Server, name: &SourceName) -> Result<Vec<String>> {
+    Ok(server.texts::<1>(&format!("SHOW GRANTS FOR {}", name.in_sql())).await?.concat())
+}
+
+/// A server runs the objects of a missing definer as the account whose host pattern matches best.
+async fn matching_account(server: &mut Server, definer: &SourceName) -> Result<Option<SourceName>> {
+    if definer.host.is_empty() || server.is_shardline() {
+        return Ok(None);
+    }
+    let sql = format!("SELECT host FROM mysql.user WHERE user = {}", utf8_literal(&definer.user));
+    let hosts = match server.texts::<1>(&sql).await {
+        Err(error) if error.is_rejection() => vec![ANY_HOST.to_owned()],
+        hosts => hosts?.concat(),
+    };
+    let matching = hosts.into_iter().filter(|host| pattern::matches(host, &definer.host));
+    let best = matching.reduce(|best, host| if precedes(&host, &best) { host } else { best });
+    Ok(best.map(|host| SourceName::new(&definer.user, &host)))
 }
 
 /// What decides on MySQL's privileges, besides `SHOW GRANTS`.

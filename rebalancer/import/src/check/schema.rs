@@ -5,6 +5,7 @@ use super::{
     Severity::{Obstacle, Warning},
 };
 use crate::{
+    built_in_functions::{MissingFunctions, changed_meaning},
     dialect::Dialect,
     error::{ImportError, Result},
     job::{Name, ObjectKind, Settings},
@@ -49,7 +50,7 @@ struct SourceTable {
 }
 
 pub(super) async fn check(
-    source: &mut Server,
+    (source, cluster): (&mut Server, &mut Server),
     (mut catalog, dialect): (Catalog, &Dialect),
     settings: &Settings,
     options: Options,
@@ -152,7 +153,7 @@ pub(super) async fn check(
         );
         report.add(Obstacle, "disk", message, "Add disk space or shards.");
     }
-    check_objects(source, (&router, Arc::new(catalog)), dialect, settings, report).await
+    check_objects((source, cluster), (&router, Arc::new(catalog)), dialect, settings, report).await
 }
 
 async fn check_database(
@@ -415,12 +416,13 @@ fn advised(tables: &[SourceTable], catalog: &Catalog) -> Vec<TableRule> {
 }
 
 async fn check_objects(
-    source: &mut Server,
+    (source, cluster): (&mut Server, &mut Server),
     (router, catalog): (&Router, Arc<Catalog>),
     dialect: &Dialect,
     settings: &Settings,
     report: &mut Report,
 ) -> Result<()> {
+    let mut missing = MissingFunctions::default();
     for (database, kind) in settings.databases.iter().flat_map(|it| KINDS.map(|kind| (it, kind))) {
         for (name, _) in source.objects(database, kind).await? {
             report.objects += 1;
@@ -455,6 +457,15 @@ async fn check_objects(
                 );
             }
             report_second_codes(&object, report);
+            if let Some(reason) = changed_meaning(source, cluster, &object).await? {
+                let message = format!("Calls of {name} would run another function: {reason}.");
+                report.add(Obstacle, "object", message, "Rename the stored function.");
+            }
+            for function in missing.called_by(&object, (source, cluster), dialect).await? {
+                let message =
+                    format!("The {word} {name} calls {function}(), which the shards lack.");
+                report.add(Warning, "object", message, "Change or drop it.");
+            }
             if let Some(change) = dialect.changed_defaults.in_program(&object.definition) {
                 report_collation(&format!("{word} {name}"), &change, dialect, report);
             }

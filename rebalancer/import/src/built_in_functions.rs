@@ -1,0 +1,75 @@
+//! Finds the calls that mean another function in the cluster than on the source.
+
+use crate::{
+    dialect::{Dialect, tokens},
+    error::{ImportError, Result},
+    job::ObjectKind,
+    objects::Object,
+    server::Server,
+};
+use shardline_codec::built_in_functions::{Resolution, resolve};
+use shardline_router::lexer::TokenKind;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Words after which a name and a parenthesis are no function call.
+const BEFORE_OTHER_NAMES: [&str; 7] =
+    ["INTO", "CALL", "FUNCTION", "PROCEDURE", "TABLE", "INSERT", "WITH"];
+
+/// Says why the unqualified calls of a stored function would change; `None` for other objects.
+pub(crate) async fn changed_meaning(
+    source: &mut Server,
+    cluster: &mut Server,
+    object: &Object,
+) -> Result<Option<&'static str>> {
+    if object.kind != ObjectKind::Function {
+        return Ok(None);
+    }
+    let before = resolve(source, &object.name.1, ImportError::code).await?;
+    let after = resolve(cluster, &object.name.1, ImportError::code).await?;
+    Ok(match [before, after].map(|it| it == Resolution::Stored) {
+        [true, false] => Some("the shards have a built-in function or a keyword of its name"),
+        [false, true] => Some("the shards lack the built-in function that hides it on the source"),
+        _ => None,
+    })
+}
+
+/// Whether the shards lack a built-in function of the source, for each name that was looked up.
+#[derive(Default)]
+pub(crate) struct MissingFunctions(BTreeMap<String, bool>);
+
+impl MissingFunctions {
+    /// Returns those that an object calls.
+    pub(crate) async fn called_by(
+        &mut self,
+        object: &Object,
+        (source, cluster): (&mut Server, &mut Server),
+        dialect: &Dialect,
+    ) -> Result<Vec<String>> {
+        let mut missing = Vec::new();
+        for name in called_names(
+            &dialect.adapt(&object.definition.create, object.sql_mode()),
+            object.sql_mode(),
+        ) {
+            if !self.0.contains_key(&name) {
+                let is_missing = resolve(source, &name, ImportError::code).await?
+                    == Resolution::Native
+                    && resolve(cluster, &name, ImportError::code).await? == Resolution::Stored;
+                self.0.insert(name.clone(), is_missing);
+            }
+            missing.extend(Some(name).filter(|it| self.0[it]));
+        }
+        Ok(missing)
+    }
+}
+
+fn called_names(sql: &str, sql_mode: &str) -> BTreeSet<String> {
+    let Some(tokens) = tokens(sql.as_bytes(), sql_mode) else { return BTreeSet::new() };
+    let is_call = |at: &usize| {
+        tokens.kind(*at) == Some(TokenKind::Word)
+            && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
+            && tokens.kind(at - 1) != Some(TokenKind::Dot)
+            && !BEFORE_OTHER_NAMES.iter().any(|word| tokens.is_keyword(at - 1, word))
+    };
+    let names = (1..tokens.len()).filter(is_call).filter_map(|at| tokens.identifier(at));
+    names.map(|it| it.to_uppercase()).collect()
+}
