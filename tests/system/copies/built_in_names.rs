@@ -57,4 +57,34 @@ mod slow {
         assert_eq!(sql::value(&mut client, "SELECT d.sign(3)").await?, "77");
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_view_on_a_dropped_function_with_a_keyword_name_can_be_replaced() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY HASH (id)",
+            "INSERT INTO d.t VALUES (5)",
+            "CREATE FUNCTION d.`max`(x INT) RETURNS INT DETERMINISTIC RETURN 77",
+            "CREATE VIEW d.v AS SELECT d.`max`(id) m FROM d.t",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore =
+            ["restore", "start", backup["id"].as_str().context("no id")?, "--overwrite", "--yes"];
+
+        for change in ["DELETE FROM d.t", "DROP FUNCTION d.`max`"] {
+            sql::run(&mut client, &[change]).await?;
+            json(&cluster, &restore).await?;
+            assert_eq!(sql::rows(&mut client, "SELECT * FROM d.v").await?, [["77"]], "{change}");
+        }
+
+        sql::run(&mut client, &["DROP FUNCTION d.`max`"]).await?;
+        let refusal = format!("{:?}", json(&cluster, &["backup", "create"]).await);
+        ensure!(refusal.contains("view d.v") && refusal.contains("or drop the view"), "{refusal}");
+        sql::run(&mut client, &["DROP VIEW d.v"]).await?;
+        json(&cluster, &["backup", "create"]).await?;
+        Ok(())
+    }
 }

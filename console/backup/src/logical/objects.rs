@@ -18,6 +18,8 @@ use stand_ins::StandIns;
 
 /// Added to the default SQL mode, in turn, for a program whose mode is unknown.
 const SYNTAX_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",ORACLE"];
+/// The errors of `SHOW CREATE VIEW` if the view calls a dropped function that is named like a keyword.
+const MISSING_FUNCTION: [u16; 2] = [1356, 1630];
 
 /// Reads the objects of `databases` from a server, in the order for [`create`]. Omits its events,
 /// which belong to that server alone.
@@ -77,7 +79,8 @@ pub async fn read_verbatim(
         for database in databases {
             for name in server.texts(&list_sql(kind, database)).await?.concat() {
                 if is_wanted(kind, database, &name) {
-                    let entry = read_one(server, kind, database, &name).await?;
+                    let entry = read_one(server, kind, database, &name).await;
+                    let entry = entry.map_err(|error| unreadable(database, &name, error))?;
                     if entry.create.is_empty() {
                         let message = format!(
                             "cannot read the definition of {}; check the account's privileges",
@@ -91,6 +94,19 @@ pub async fn read_verbatim(
         }
     }
     Ok(all)
+}
+
+/// Adds the remedy to the error for a view that the server cannot print. `information_schema.views`
+/// is no substitute, since it alters strings.
+fn unreadable(database: &str, name: &str, error: OperationError) -> OperationError {
+    if !error.server_number().is_some_and(|it| MISSING_FUNCTION.contains(&it)) {
+        return error;
+    }
+    let message = format!(
+        "cannot read the definition of view {database}.{name}; create the function that it calls, \
+         or drop the view: {error}"
+    );
+    OperationError { message, ..error }
 }
 
 /// MySQL would omit `information_schema` from a view that reads it. Such a view is read in its own

@@ -297,14 +297,14 @@ impl<'a> Replacement<'a> {
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
         outside_keys::repoint_all(&mut session, self.target, &displaced.references).await?;
+        for view in &displaced.views {
+            session.run(&format!("DROP VIEW IF EXISTS {view}")).await?;
+        }
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
                 drop_programs(&mut session, self.target, &database.name).await?;
                 session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
             }
-        }
-        for view in &displaced.views {
-            session.run(&format!("DROP VIEW IF EXISTS {view}")).await?;
         }
         for table in &displaced.tables {
             let constraints = foreign_keys::read(&mut session, table).await?;

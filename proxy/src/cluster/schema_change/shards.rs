@@ -1,7 +1,7 @@
 //! The per-shard work of a schema change: table locks that prove no transaction is using its
 //! tables, fingerprints of the definitions, and the statement itself.
 
-use super::{attempt_lock, settings, unlogged_settings::with_settings};
+use super::{attempt_lock, log::is_transient, settings, unlogged_settings::with_settings};
 use crate::{
     cluster::{context::Shared, schema::WARNINGS_SQL},
     error::{SqlError, failure::BackendFailure},
@@ -226,15 +226,16 @@ async fn look(
                     Err(error) if error.number() == Some(WRONG_MERGE_TABLE) => {
                         Some("MERGE".to_owned())
                     }
-                    // MariaDB prints some views only in the collation that they were created with.
-                    Err(error) if error.number().is_some_and(|it| ILLEGAL_MIX.contains(&it)) => {
+                    // A server prints some views only in the collation that they were created with, and
+                    // others only while their functions exist.
+                    Err(error) if !is_transient(&error) => {
                         let sql = format!(
                             "SELECT view_definition FROM information_schema.views \
                              WHERE table_schema = {} AND table_name = {}",
                             utf8_literal(database),
                             utf8_literal(name)
                         );
-                        first_text(&connection.query(&sql).await?, 0)
+                        Some(first_text(&connection.query(&sql).await?, 0).ok_or(error)?)
                     }
                     Err(error) => return Err(error),
                 }
@@ -246,8 +247,6 @@ async fn look(
     Ok(number)
 }
 
-/// The errors "Illegal mix of collations", for two, three and more operands.
-const ILLEGAL_MIX: [u16; 3] = [1267, 1270, 1271];
 /// ER_BAD_DB_ERROR.
 const UNKNOWN_DATABASE: u16 = 1049;
 /// Error numbers for a missing table or database.
