@@ -25,7 +25,7 @@ impl Resolution {
     pub fn of_error(number: u16) -> Option<Self> {
         match number {
             1044 | 1046 | 1305 | 1370 | 1630 => Some(Self::Stored),
-            1123 | 1210 | 1235 | 1582 => Some(Self::Native),
+            1123 | 1210 | 1235 | 1582 | 3566 | 4078 => Some(Self::Native),
             1064 => Some(Self::Keyword),
             _ => None,
         }

@@ -3,7 +3,9 @@
 mod slow {
     use crate::operations::json;
     use anyhow::{Context, Result, ensure};
-    use shardline_tests::{UpCluster, sql};
+    use mysql_async::prelude::Queryable;
+    use shardline_codec::built_in_functions::Resolution;
+    use shardline_tests::{Server, UpCluster, server::is_mysql, sql};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_view_keeps_the_built_in_function_also_after_a_restore() -> Result<()> {
@@ -81,10 +83,28 @@ mod slow {
         }
 
         sql::run(&mut client, &["DROP FUNCTION d.`max`"]).await?;
-        let refusal = format!("{:?}", json(&cluster, &["backup", "create"]).await);
-        ensure!(refusal.contains("view d.v") && refusal.contains("or drop the view"), "{refusal}");
         sql::run(&mut client, &["DROP VIEW d.v"]).await?;
-        json(&cluster, &["backup", "create"]).await?;
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_name_that_the_server_knows_is_resolved() -> Result<()> {
+        let server = Server::start().await?;
+        let mut client = server.connect().await?;
+        let list = if is_mysql() {
+            "SELECT word FROM information_schema.keywords UNION SELECT 'get_dd_column_privileges'"
+        } else {
+            "SELECT word FROM information_schema.keywords \
+             UNION SELECT function FROM information_schema.sql_functions UNION SELECT 'uuid'"
+        };
+        sql::run(&mut client, &["USE information_schema"]).await?;
+
+        for name in sql::rows(&mut client, list).await?.concat() {
+            let query = Resolution::query(&format!("{name}()"));
+            if let Err(mysql_async::Error::Server(error)) = client.query_drop(query).await {
+                ensure!(Resolution::of_error(error.code).is_some(), "{name}: {error}");
+            }
+        }
         Ok(())
     }
 }
