@@ -5,4 +5,5 @@ mod empty_geometry;
 mod engines;
 mod error_log;
 pub mod logical;
+pub mod sandbox;
 pub mod server_dump;

@@ -48,6 +48,5 @@ mod zones;
 
 pub mod compare;
 pub mod restore;
-pub mod sandbox;
 pub mod selection;
 pub mod server_settings;

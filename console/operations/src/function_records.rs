@@ -35,7 +35,8 @@ impl Operations {
         let is_function = |kind: &str, _: &str, _: &str| kind == "FUNCTION";
 
         for function in
-            objects::read_verbatim(&mut server, &objects::KINDS, &databases, is_function).await?
+            objects::read_verbatim(&mut server, &catalog, &objects::KINDS, &databases, is_function)
+                .await?
         {
             let (catalog, found) = (self.control.catalog(), dependencies_of(&function));
             let Some(known) = catalog.function(&function.database, &function.name) else {

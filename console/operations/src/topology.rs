@@ -3,6 +3,7 @@
 pub mod joining;
 mod last_copies;
 mod new_server;
+mod new_settings;
 pub mod replicas;
 pub(crate) mod shards;
 mod single_tables;

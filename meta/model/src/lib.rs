@@ -41,6 +41,7 @@ pub mod renames;
 pub mod replay;
 pub mod reserved_names;
 pub mod reshard;
+pub mod result_settings;
 pub mod retention_clock;
 pub mod roles;
 pub mod rule;

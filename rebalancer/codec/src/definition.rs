@@ -12,7 +12,7 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 use defaults::{evaluate, unrounded_default};
-use shardline_binlog::undo::Generated;
+use shardline_binlog::{literal, undo::Generated};
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{Column, ShownTable};
 use shardline_value::{is_ascii, is_utf8};
@@ -172,9 +172,38 @@ impl<Q: Query> Reader<'_, Q> {
             }
             columns.push(column);
         }
+        self.add_reference_systems(&mut shown).await?;
         let create = self.text(&shown)?;
         let (database, name) = (self.database.to_owned(), self.name.to_owned());
         Ok(TableSchema { database, name, create, columns })
+    }
+
+    /// MariaDB does not print the `REF_SYSTEM_ID` of a spatial column.
+    async fn add_reference_systems(&mut self, shown: &mut PrintedTable) -> Result<(), Q::Error> {
+        let is_spatial = |it: &Column| {
+            ["geom", "point", "linestring", "polygon"]
+                .iter()
+                .any(|part| it.type_name.contains(part))
+        };
+        if !shown.columns.iter().any(is_spatial)
+            || !text(&self.query("SELECT VERSION()".to_owned()).await?.concat(), 0)
+                .contains("MariaDB")
+        {
+            return Ok(());
+        }
+        let [database, name] =
+            [self.database, self.name].map(|it| literal::text("utf8mb4", it.as_bytes()));
+        let query = format!(
+            "SELECT g_geometry_column, srid FROM information_schema.geometry_columns \
+             WHERE f_table_schema = {database} AND f_table_name = {name} AND srid <> 0"
+        );
+        for row in self.query(query).await? {
+            let column = shown.columns.iter().find(|it| it.name.as_bytes() == bytes(&row, 0));
+            let end = column.map(|it| it.name_end + 1 + it.type_name.len());
+            let attribute = format!(" /*M! REF_SYSTEM_ID={} */", text(&row, 1));
+            shown.edits.extend(end.map(|end| (end..end, attribute)));
+        }
+        Ok(())
     }
 
     /// `row` is from `SHOW FULL COLUMNS`.

@@ -114,7 +114,7 @@ async fn writes_compensation_and_restore_keep_the_index() -> Result<()> {
         sql::run(&mut cluster.connect_shard(shard).await?, &["SET GLOBAL time_zone = '+09:00'"])
             .await?;
     }
-    restore(&cluster, &[&backup], &["index 'by_day'"]).await?;
+    restore(&cluster, &[&backup], &["index 'by_day'", "these have '540, 540'"]).await?;
     ensure!(indexed_ids(&mut client, "t").await? == ["1", "2", "3"]);
     Ok(())
 }

@@ -19,7 +19,7 @@ use shardline_tests::{
 };
 
 /// Starts a cluster with rules for the database `shop`.
-async fn cluster(shards: u32) -> Result<(UpCluster, ImportCommand)> {
+pub(crate) async fn cluster(shards: u32) -> Result<(UpCluster, ImportCommand)> {
     let yaml = format!(
         "apiVersion: shardline/v1\nshards: {shards}\nsettings: {{local_infile: true}}\ndatabases:\n  shop:\n    create: false\n    tables:\n\
          {}      every_type: {{shard_by: hash(name)}}\n      country: {{broadcast: true}}\n      \

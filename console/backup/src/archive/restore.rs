@@ -210,7 +210,7 @@ impl RecoveryPlan {
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
             server_programs::create_definers(&mut server).await?;
-            server_programs::disable_events(&home.address, login).await?;
+            server_programs::disable_events(&home.address, login, &past.catalog).await?;
             resolve_placeholders(&home.address, login, &past.catalog).await?;
             server.run(&settings).await?;
         }

@@ -2,7 +2,10 @@
 
 use crate::logical::{objects, session::Session};
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_model::{catalog::ServerAddress, sql::quote_identifier};
+use shardline_model::{
+    catalog::{Catalog, ServerAddress},
+    sql::quote_identifier,
+};
 use shardline_mysql::account::Account;
 use std::collections::BTreeSet;
 
@@ -38,6 +41,7 @@ pub(super) async fn create_definers(server: &mut Server) -> Result<(), Operation
 pub(super) async fn disable_events(
     address: &ServerAddress,
     login: &Account,
+    catalog: &Catalog,
 ) -> Result<(), OperationError> {
     let mut server = Session::on_server(address, login).await?;
     let list =
@@ -46,7 +50,9 @@ pub(super) async fn disable_events(
     let databases = Vec::from_iter(BTreeSet::from_iter(enabled.iter().map(|row| row[0].clone())));
     let is_enabled =
         |_: &str, database: &str, name: &str| enabled.iter().any(|row| row == &[database, name]);
-    for event in objects::read_verbatim(&mut server, &["EVENT"], &databases, is_enabled).await? {
+    for event in
+        objects::read_verbatim(&mut server, catalog, &["EVENT"], &databases, is_enabled).await?
+    {
         if let Some(error) = objects::create_one(&mut server, &event.with_status("DISABLE")).await?
         {
             return Err(error);

@@ -45,7 +45,8 @@ pub(super) async fn read(
                 && (kind != "TRIGGER" || stray[database].iter().all(|it| it != name))
                 && (kind != "EVENT" || catalog.event(database, name).is_none())
         };
-        let more = objects::read_verbatim(server, &objects::KINDS, &databases, is_new).await?;
+        let more =
+            objects::read_verbatim(server, catalog, &objects::KINDS, &databases, is_new).await?;
         let is_first = all.is_empty();
         for entry in more {
             // A trigger that an earlier shard lacks keeps its place.
@@ -283,7 +284,7 @@ async fn create_all(
 }
 
 /// How the note on an object that was not restored begins.
-pub(super) const LOST: &str = "cannot restore";
+pub(crate) const LOST: &str = "cannot restore";
 
 /// Returns a note for each definer that the backup's cluster had and `catalog` lacks.
 pub fn missing_definers(manifest: &Manifest, catalog: &Catalog) -> Vec<String> {

@@ -53,6 +53,9 @@ pub struct Manifest {
     /// The lowercase names of its functions that the shards also had built in.
     #[serde(skip)]
     pub hidden_functions: std::collections::BTreeSet<String>,
+    /// Their other settings that affect results.
+    #[serde(skip)]
+    pub result_settings: shardline_model::result_settings::ResultSettings,
 }
 
 /// A database in a backup.

@@ -3,6 +3,7 @@
 
 mod references;
 mod stand_ins;
+pub(crate) mod unprintable;
 
 use super::{manifest::DefinitionEntry, part::SETTINGS, session::Session};
 use references::References;
@@ -18,8 +19,6 @@ use stand_ins::StandIns;
 
 /// Added to the default SQL mode, in turn, for a program whose mode is unknown.
 const SYNTAX_MODES: [&str; 4] = ["", ",ANSI_QUOTES", ",NO_BACKSLASH_ESCAPES", ",ORACLE"];
-/// The errors of `SHOW CREATE VIEW` if the view calls a dropped function that is named like a keyword.
-const MISSING_FUNCTION: [u16; 2] = [1356, 1630];
 
 /// Reads the objects of `databases` from a server, in the order for [`create`]. Omits its events,
 /// which belong to that server alone.
@@ -28,9 +27,11 @@ const MISSING_FUNCTION: [u16; 2] = [1356, 1630];
 /// A query fails, or the account may not see a definition.
 pub async fn read(
     server: &mut Session,
+    catalog: &Catalog,
     databases: &[String],
 ) -> Result<Vec<DefinitionEntry>, OperationError> {
-    let mut all = read_verbatim(server, &KINDS, databases, |kind, _, _| kind != "EVENT").await?;
+    let mut all =
+        read_verbatim(server, catalog, &KINDS, databases, |kind, _, _| kind != "EVENT").await?;
     // A trigger runs as the backend account, whose host may differ between servers.
     all.iter_mut().filter(|it| it.kind == "TRIGGER").for_each(|it| it.set_definer(""));
     Ok(all)
@@ -67,6 +68,7 @@ pub async fn stray_triggers(
 /// See [`read`].
 pub async fn read_verbatim(
     server: &mut Session,
+    catalog: &Catalog,
     kinds: &[&str],
     databases: &[String],
     is_wanted: impl Fn(&str, &str, &str) -> bool,
@@ -79,8 +81,12 @@ pub async fn read_verbatim(
         for database in databases {
             for name in server.texts(&list_sql(kind, database)).await?.concat() {
                 if is_wanted(kind, database, &name) {
-                    let entry = read_one(server, kind, database, &name).await;
-                    let entry = entry.map_err(|error| unreadable(database, &name, error))?;
+                    let entry = match read_one(server, kind, database, &name).await {
+                        Err(error) if kind == "VIEW" => {
+                            unprintable::rebuild(server, catalog, (database, &name), error).await?
+                        }
+                        entry => entry?,
+                    };
                     if entry.create.is_empty() {
                         let message = format!(
                             "cannot read the definition of {}; check the account's privileges",
@@ -94,19 +100,6 @@ pub async fn read_verbatim(
         }
     }
     Ok(all)
-}
-
-/// Adds the remedy to the error for a view that the server cannot print. `information_schema.views`
-/// is no substitute, since it alters strings.
-fn unreadable(database: &str, name: &str, error: OperationError) -> OperationError {
-    if !error.server_number().is_some_and(|it| MISSING_FUNCTION.contains(&it)) {
-        return error;
-    }
-    let message = format!(
-        "cannot read the definition of view {database}.{name}; create the function that it calls, \
-         or drop the view: {error}"
-    );
-    OperationError { message, ..error }
 }
 
 /// MySQL would omit `information_schema` from a view that reads it. Such a view is read in its own

@@ -122,6 +122,7 @@ impl<'a> Replacement<'a> {
         let mut new = Self { target, manifest, databases, is_mariadb, staged: Vec::new() };
         new.drop_tables(|table| is_staged(&table.name) && !resumed.contains(&table.name)).await?;
         new.staged = new.stage(&catalog);
+        new.empty_broken_unions().await?;
         new.staged.iter_mut().zip(resumed).for_each(|(table, name)| table.name = name);
         Ok(new)
     }
@@ -154,6 +155,23 @@ impl<'a> Replacement<'a> {
             }
         }
         staged
+    }
+
+    /// A MERGE table cannot be created on members that are missing or altered, as those of a broken one are.
+    /// It then has none until [`Self::hand_over`].
+    async fn empty_broken_unions(&mut self) -> Result<(), OperationError> {
+        let mut session = self.session().await?;
+        for (staged, table) in self.staged.iter_mut().zip(&self.manifest.tables) {
+            let union = staged.definition().option("UNION").map(|it| it.span.clone());
+            let probe =
+                format!("SELECT 1 FROM {} LIMIT 0", quote_qualified(&table.database, &table.name));
+            if let Some(union) = union
+                && session.texts(&probe).await.is_err()
+            {
+                staged.create.replace_range(union, "UNION=()");
+            }
+        }
+        Ok(())
     }
 
     /// In MySQL the name of a CHECK constraint is unique in its database, like a foreign key's.
@@ -294,6 +312,14 @@ impl<'a> Replacement<'a> {
         displaced: &Displaced,
     ) -> Result<Vec<String>, OperationError> {
         let mut session = self.session().await?;
+        for table in &self.manifest.tables {
+            let Some(union) = table.definition().option("UNION").map(|it| it.span.clone()) else {
+                continue;
+            };
+            let name = quote_qualified(&table.database, &table.name);
+            session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
+            session.alter(&format!("ALTER TABLE {name} {}", &table.create[union])).await?;
+        }
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
         outside_keys::repoint_all(&mut session, self.target, &displaced.references).await?;
@@ -303,7 +329,7 @@ impl<'a> Replacement<'a> {
         for database in &self.manifest.databases {
             if self.databases.contains(&database.name) {
                 drop_programs(&mut session, self.target, &database.name).await?;
-                session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
+                session.redefine_database(database).await?;
             }
         }
         for table in &displaced.tables {

@@ -45,6 +45,8 @@ use std::sync::{Arc, atomic::Ordering};
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
 
+/// MySQL's ER_CHECK_CONSTRAINT_DUP_NAME.
+const DUPLICATE_CHECK_NAME: u16 = 3822;
 /// Mark the message of a sharding clause that a proxy does not support, or cannot parse.
 const REFUSED: [&str; 2] = ["ERROR 1235 ", "ERROR 1064 "];
 
@@ -375,7 +377,7 @@ async fn define(
         let create = create.replacen("CREATE DATABASE", "CREATE DATABASE IF NOT EXISTS", 1);
         session.run(&create).await?;
         if catalog.databases.get(&database.name).is_some_and(|it| it.tables.is_empty()) {
-            session.run(&database.create.replacen("CREATE", "ALTER", 1)).await?;
+            session.redefine_database(database).await?;
         }
     }
     let is_mariadb = session.is_mariadb().await?;
@@ -447,6 +449,14 @@ async fn create_table(
 ) -> Result<Vec<String>, OperationError> {
     match session.run_with_stopwords(create, table.stopwords.as_ref()).await {
         Err(error) if foreign_keys::is_malformed(&error) => {}
+        Err(error) if error.server_number() == Some(DUPLICATE_CHECK_NAME) => {
+            let message = format!(
+                "another table has a CHECK constraint with the name of one in {}; restore it under \
+                 another name with --as NAME, or drop that constraint first: {error}",
+                table.full_name()
+            );
+            return Err(OperationError { message, ..error });
+        }
         created => return created.map(|()| Vec::new()),
     }
     let shown = ShownTable::parse(create);

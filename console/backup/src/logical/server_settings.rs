@@ -7,6 +7,9 @@ use shardline_admin::error::OperationError;
 use shardline_codec::{
     built_in_functions, default_collations::DefaultCollations, stopwords::Stopwords,
 };
+use shardline_model::result_settings::{
+    ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
+};
 use std::collections::BTreeSet;
 
 const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
@@ -23,6 +26,8 @@ pub struct ServerSettings {
     pub default_collations: DefaultCollations,
     /// See [`Manifest::hidden_functions`].
     pub hidden_functions: BTreeSet<String>,
+    /// Their other settings that affect results.
+    pub result_settings: ResultSettings,
     /// The stopwords of each table, in the order of [`Manifest::tables`].
     pub stopwords: Vec<Option<Stopwords>>,
 }
@@ -51,6 +56,7 @@ impl Manifest {
             is_mariadb: self.is_mariadb,
             default_collations: self.default_collations.clone(),
             hidden_functions: self.hidden_functions.clone(),
+            result_settings: self.result_settings.clone(),
             stopwords: self.tables.iter().map(|it| it.stopwords.clone()).collect(),
         };
         serde_json::to_vec_pretty(&ManifestFile { manifest: self, server_settings })
@@ -61,12 +67,18 @@ impl Manifest {
     /// # Errors
     /// The text is no manifest.
     pub fn from_json(text: &[u8]) -> serde_json::Result<Self> {
-        let ServerSettings { is_mariadb, default_collations, hidden_functions, stopwords } =
-            serde_json::from_slice::<SettingsField>(text)?.server_settings;
+        let ServerSettings {
+            is_mariadb,
+            default_collations,
+            hidden_functions,
+            result_settings,
+            stopwords,
+        } = serde_json::from_slice::<SettingsField>(text)?.server_settings;
         let mut manifest = Self {
             is_mariadb,
             default_collations,
             hidden_functions,
+            result_settings,
             ..serde_json::from_slice(text)?
         };
         for (table, stopwords) in manifest.tables.iter_mut().zip(stopwords) {
@@ -80,6 +92,16 @@ pub(super) async fn default_collations(
     server: &mut Session,
 ) -> Result<DefaultCollations, OperationError> {
     Ok(DefaultCollations::of_rows(&server.texts(&DefaultCollations::query()).await?))
+}
+
+pub(super) async fn result_settings(
+    server: &mut Session,
+) -> Result<ResultSettings, OperationError> {
+    let mut rows = Vec::new();
+    for query in [&ResultSettings::query(), NAMED_ZONES_SQL, UTC_OFFSETS_SQL] {
+        rows.extend(server.texts(query).await?);
+    }
+    Ok(ResultSettings::of_rows(rows))
 }
 
 pub(super) async fn hidden_functions(
@@ -98,6 +120,8 @@ pub struct ChangedObjects {
     collations: Vec<String>,
     /// A note for each function whose name is built in on only one side.
     functions: Vec<String>,
+    /// A note for each other setting that affects results.
+    settings: Vec<String>,
     /// Between the families, no setting keeps the collations.
     is_same_family: bool,
     /// An earlier release has not recorded the servers' settings.
@@ -113,6 +137,7 @@ impl ChangedObjects {
         let mut server = target.server(&target.catalog().await?, None).await?;
         let changed = manifest.default_collations.changes(&default_collations(&mut server).await?);
         let hidden = hidden_functions(&mut server, manifest).await?;
+        let own = result_settings(&mut server).await?;
         let is_same_family = server.is_mariadb().await? == manifest.is_mariadb;
         server.close().await;
 
@@ -140,7 +165,15 @@ impl ChangedObjects {
                 Some(format!("{} {reason} on these servers", it.label()))
             });
         let is_certain = manifest.default_collations != DefaultCollations::default();
-        Ok(Self { collations, functions: functions.collect(), is_same_family, is_certain })
+        let settings = manifest.result_settings.changes(&own).map(|it| {
+            let ChangedSetting { name, old, new } = it;
+            format!(
+                "queries and stored programs may give other results: the backup's servers had \
+                 {name} '{old}', and these have '{new}'"
+            )
+        });
+        let (functions, settings) = (functions.collect(), settings.collect());
+        Ok(Self { collations, functions, settings, is_same_family, is_certain })
     }
 
     /// Fails if other servers or settings would keep the objects as they are.
@@ -165,7 +198,7 @@ impl ChangedObjects {
 
     /// Returns a note for each.
     pub fn into_notes(self) -> Vec<String> {
-        [self.collations, self.functions].concat()
+        [self.collations, self.functions, self.settings].concat()
     }
 }
 

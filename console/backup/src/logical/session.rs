@@ -1,6 +1,6 @@
 //! A session on a proxy or on a shard's server, which transfers values exactly as they are stored.
 
-use super::{part::SETTINGS, target::Target};
+use super::{manifest::DatabaseEntry, part::SETTINGS, target::Target};
 use mysql_async::{Conn, Error, OptsBuilder, Row, Value, prelude::Queryable};
 use shardline_admin::{
     error::OperationError,
@@ -16,6 +16,7 @@ use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     session_defaults::UNRESTRICTED,
+    sql::quote_identifier,
 };
 use shardline_mysql::account::Account;
 use std::{
@@ -208,6 +209,20 @@ impl Session {
             ran = ran.and(self.run(&sql).await);
         }
         ran
+    }
+
+    /// Gives an existing database the options of a backup's.
+    pub(super) async fn redefine_database(
+        &mut self,
+        database: &DatabaseEntry,
+    ) -> Result<(), OperationError> {
+        let mut sql = database.create.replacen("CREATE", "ALTER", 1);
+        let name = quote_identifier(&database.name);
+        // MariaDB prints no empty comment.
+        if self.is_mariadb().await? && !sql.replacen(&name, "", 1).contains(" COMMENT '") {
+            sql += " COMMENT ''";
+        }
+        self.run(&sql).await
     }
 
     /// Runs an `ALTER TABLE` that keeps the table's defaults.

@@ -6,7 +6,7 @@ use super::{
     manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry, TableEntry},
     part::PartWriter,
     progress::Progress,
-    server_settings::{default_collations, hidden_functions},
+    server_settings::{default_collations, hidden_functions, result_settings},
     session::Session,
     slice::{SliceQueue, TableSize},
     snapshot::ConsistentSnapshot,
@@ -91,6 +91,7 @@ pub async fn take(
     if let Some(server) = servers.values_mut().next() {
         manifest.is_mariadb = server.is_mariadb().await?;
         manifest.default_collations = default_collations(server).await?;
+        manifest.result_settings = result_settings(server).await?;
         manifest.hidden_functions = hidden_functions(server, &manifest).await?;
     }
     for server in servers.into_values() {

@@ -26,7 +26,7 @@ pub struct Target {
 
 impl Target {
     /// Returns a catalog with the changes of all statements that have ended.
-    pub(super) async fn catalog(&self) -> Result<Catalog, OperationError> {
+    pub(crate) async fn catalog(&self) -> Result<Catalog, OperationError> {
         let failed = |error| OperationError::unavailable("metadata", shardline_base::chain(&error));
         let newest = self.meta.cluster_status().await.map_err(failed)?.epoch;
         let mut epochs = self.meta.subscribe();

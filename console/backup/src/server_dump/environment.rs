@@ -86,6 +86,19 @@ pub async fn dump_time_zones(
     Ok(())
 }
 
+/// Replaces the named time zones of `target` and its replicas by those of `source`, if that has any.
+///
+/// # Errors
+/// A statement fails.
+pub async fn copy_time_zones(
+    (source, account): (&ServerAddress, &Account),
+    (target, target_account): (&ServerAddress, &Account),
+) -> Result<(), OperationError> {
+    let mut loader = Source::open(target, target_account).await?;
+    loader.rows("SET sql_log_bin = 1").await?;
+    dump_time_zones(source, account, &mut loader.connection).await
+}
+
 /// Writes a script that gives a new server this one's time zones and [`VARIABLES`]. Blocks the thread.
 pub(crate) fn write_script(
     address: &ServerAddress,

@@ -26,9 +26,14 @@ pub(super) async fn read(
     let collations: BTreeMap<_, _> = collations.into_iter().map(Into::into).collect();
     let databases: Vec<String> = collations.keys().cloned().collect();
     let kinds = [&PACKAGE_KINDS[..], &KINDS].concat();
-    let all =
-        objects::read_verbatim(&mut source.session().await?, &kinds, &databases, |_, _, _| true)
-            .await?;
+    let all = objects::read_verbatim(
+        &mut source.session().await?,
+        catalog,
+        &kinds,
+        &databases,
+        |_, _, _| true,
+    )
+    .await?;
     let triggers =
         list(source, "trigger_schema, trigger_name, event_object_table", "triggers", "1").await?;
     let table_of = |trigger: &DefinitionEntry| {

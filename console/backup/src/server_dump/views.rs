@@ -2,7 +2,11 @@
 //! table, column or function, so a dump has a placeholder for it, and later binlog events apply.
 
 use super::source::Source;
-use crate::logical::{manifest::DefinitionEntry, objects, session::Session};
+use crate::logical::{
+    manifest::DefinitionEntry,
+    objects::{self, unprintable::TRANSIENT},
+    session::Session,
+};
 use data_encoding::HEXLOWER;
 use shardline_admin::error::OperationError;
 use shardline_model::{
@@ -15,8 +19,6 @@ use std::collections::BTreeSet;
 /// The table in `_shardline` that the placeholders select from. Dropping it makes them invalid.
 /// Its rows are the views' definitions; it is empty in dumps from `mariadb-dump`.
 const MARKER: &str = "invalid_view_placeholder";
-/// Errors that say nothing about a view: a lock wait timeout, a deadlock, and a kill.
-const TRANSIENT: [u16; 3] = [1205, 1213, 1317];
 
 pub(super) async fn is_valid(
     source: &mut Source,

@@ -41,7 +41,7 @@ impl ControlPlane {
             problems.extend(
                 packages.iter().map(|it| format!("PACKAGE {it} is not supported; backups omit it")),
             );
-            let own = objects::read(&mut server, &databases).await?;
+            let own = objects::read(&mut server, &catalog, &databases).await?;
             let stray =
                 objects::stray_triggers(&mut server, Some(shard.id), &catalog, &databases[0])
                     .await?;

@@ -33,8 +33,8 @@ pub(crate) async fn copy_schema(
     refuse_other_databases(&databases, &mut Server::connect(&name, target, account).await?).await?;
     let source = &mut Session::on_server(source, account).await?;
     let target = &mut Session::on_server(target, account).await?;
-    let wanted = objects::read(source, &databases).await?;
-    drop_outdated(&wanted, &databases, target).await?;
+    let wanted = objects::read(source, catalog, &databases).await?;
+    drop_outdated(catalog, &wanted, &databases, target).await?;
     let mut lost = false;
     for database in &databases {
         for name in copy_tables(database, source, target, copied).await? {
@@ -43,7 +43,7 @@ pub(crate) async fn copy_schema(
         }
     }
     // A dropped table takes its triggers along, so look again.
-    let present = objects::read(target, &databases).await?;
+    let present = objects::read(target, catalog, &databases).await?;
     let is_missing = |it: &DefinitionEntry| present.iter().all(|own| !own.is_same_object(it));
     let missing: Vec<_> = wanted.into_iter().filter(is_missing).collect();
     if let Some((object, error)) = objects::create(target, &missing, &databases).await?.first() {
@@ -58,11 +58,12 @@ pub(crate) async fn copy_schema(
 /// Drops the views and stored programs that differ from `wanted`. Triggers fire in the order of
 /// their creation, so those of a database go together.
 async fn drop_outdated(
+    catalog: &Catalog,
     wanted: &[DefinitionEntry],
     databases: &[String],
     target: &mut Session,
 ) -> Result<(), OperationError> {
-    let present = objects::read(target, databases).await?;
+    let present = objects::read(target, catalog, databases).await?;
     for object in &present {
         let is_sibling =
             |it: &&DefinitionEntry| it.kind == object.kind && it.database == object.database;

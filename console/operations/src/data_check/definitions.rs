@@ -149,7 +149,8 @@ impl<'a> Definitions<'a> {
             }
         }
         let objects =
-            objects::read(&mut session, &Vec::from_iter(databases.keys().cloned())).await?;
+            objects::read(&mut session, catalog, &Vec::from_iter(databases.keys().cloned()))
+                .await?;
 
         let list = format!(
             "SELECT table_schema, table_name FROM information_schema.tables \

@@ -15,6 +15,7 @@ use shardline_config::{SharedSettings, planner::confirmations::unconfirmed_table
 use shardline_failover::differing::differs;
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
+use shardline_model::result_settings::{NAMED_ZONES_SQL, ResultSettings};
 use shardline_monitor::inspection::{
     certificate,
     facts::{
@@ -45,9 +46,9 @@ const OTHERS_MAX: Duration = Duration::from_secs(4);
 
 /// Reads the server variables that checks use.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'datadir', \
-     'sql_mode', 'character_set_server', 'collation_server', 'lower_case_table_names', 'time_zone', \
+     'character_set_server', 'collation_server', 'lower_case_table_names', 'time_zone', \
      'system_time_zone', 'tx_isolation', 'transaction_isolation', 'max_allowed_packet', \
-     'div_precision_increment', 'default_week_format', 'group_concat_max_len', 'innodb_lock_wait_timeout', \
+     'innodb_lock_wait_timeout', \
      'lock_wait_timeout', 'explicit_defaults_for_timestamp', 'log_bin', 'binlog_format', 'binlog_row_image', \
      'binlog_row_metadata', 'gtid_strict_mode', 'gtid_mode', 'binlog_expire_logs_seconds', \
      'innodb_flush_log_at_trx_commit', 'sync_binlog', 'innodb_doublewrite', 'innodb_snapshot_isolation', \
@@ -182,6 +183,9 @@ impl Monitoring {
     ) -> Result<(), OperationError> {
         let mut server = self.control.server(&facts.shard, address).await?;
         facts.variables = pairs(&mut server, VARIABLES).await?;
+        for query in [&ResultSettings::query(), NAMED_ZONES_SQL] {
+            facts.variables.extend(pairs(&mut server, query).await?);
+        }
         facts.status = pairs(&mut server, STATUS).await?;
         facts.clock_ahead_ms = clock(&mut server).await?;
         server.run("SET time_zone = 'SYSTEM', group_concat_max_len = 65536").await?;

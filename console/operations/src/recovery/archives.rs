@@ -23,9 +23,9 @@ use shardline_backup::{
         encryption::Recipients,
         manifest::Manifest,
         progress::Progress,
-        sandbox::Sandbox,
         take::{BackupOptions, take},
     },
+    sandbox::Sandbox,
 };
 use shardline_base::{Shutdown, unix_s};
 use shardline_failover::record::GroupRecord;

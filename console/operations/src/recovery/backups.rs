@@ -16,12 +16,12 @@ use shardline_backup::logical::{
     losses::{losses, unfinished_databases},
     manifest::Manifest,
     progress::ProgressView,
-    sandbox::test_restore,
     session::Login,
     store::Store,
     take::{BackupOptions, take},
     target::Target,
 };
+use shardline_backup::sandbox::test_restore;
 use shardline_base::unix_s;
 use std::{
     collections::BTreeSet,
@@ -466,10 +466,13 @@ impl Recovery {
             if request.restore && findings.is_empty() {
                 let before = u32::try_from(kept.manifest.shards.len()).unwrap_or(1);
                 let shards = request.shards.unwrap_or(before.max(1));
+                let catalog = self.control.catalog();
+                let first = catalog.shards.values().find(|it| !catalog.is_joining(it.id));
                 let proof = test_restore(
                     &kept,
                     shards,
                     self.server_program(),
+                    first.map(|it| (&it.primary, &self.control.account)),
                     workers,
                     &running.control.progress,
                 )

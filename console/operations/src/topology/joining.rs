@@ -2,10 +2,11 @@
 //! stream. The catalog then marks it as joining, so that all new changes reach it, and it serves
 //! once no older write is in flight. It owns no data until a rebalance moves some there.
 
-use super::{Topology, new_server};
+use super::{Topology, new_server, new_settings};
 use crate::{ShardView, control::schema_copy};
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::Server};
+use shardline_backup::server_dump::environment::copy_time_zones;
 use shardline_base::unix_s;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
@@ -97,14 +98,20 @@ impl Topology {
         self.require_intact(&source).await?;
         self.refuse_known_server(&catalog, &primary)?;
         self.refuse_same_server(&catalog, &mut target).await?;
-        if !request.local {
-            new_server::refuse_other_zone(&mut target, &mut from).await?;
+        let account = &self.control.account;
+        if request.local {
+            new_settings::adopt((&mut target, &primary), (&mut from, &source.primary), account)
+                .await?;
+        } else {
+            new_settings::refuse_other_zone(&mut target, &mut from).await?;
         }
-        new_server::refuse_other_collations(&mut target, &mut from).await?;
-        new_server::refuse_other_functions(&catalog, &mut target, &mut from).await?;
+        new_settings::refuse_differing(&catalog, &mut target, &mut from).await?;
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,
+        }
+        if !request.local {
+            copy_time_zones((&source.primary, account), (&primary, account)).await?;
         }
         let servers = [&source.primary, &primary];
         let mut copied = schema_copy::CopiedTables::new();

@@ -2,12 +2,8 @@
 //! objects that this cluster created there are ever dropped.
 
 use super::Topology;
-use crate::{control::schema_copy, counters::Definitions};
+use crate::control::schema_copy;
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_codec::{
-    built_in_functions::hidden,
-    default_collations::{ChangedDefault, DefaultCollations},
-};
 use shardline_meta_client::generation::ClusterIdentity;
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
@@ -69,62 +65,6 @@ async fn was_used(catalog: &Catalog, server: &mut Server) -> Result<bool, Operat
         ));
     }
     Ok(!marks.is_empty())
-}
-
-/// Refuses a server on which one session would read and write other times than on the `existing` one.
-pub(super) async fn refuse_other_zone(
-    new: &mut Server,
-    existing: &mut Server,
-) -> Result<(), OperationError> {
-    let query = format!(
-        "SELECT {}, IF(@@global.time_zone = 'SYSTEM', @@system_time_zone, @@global.time_zone)",
-        shardline_backup::server_dump::zone_rules::fingerprint_sql("@@global.time_zone", &[2025])
-    );
-    match (&new.texts(&query).await?.concat()[..], &existing.texts(&query).await?.concat()[..]) {
-        ([own, name], [other, expected]) if own != other => {
-            let message =
-                format!("the new server's time zone is {name}, but the cluster's is {expected}");
-            Err(OperationError::precondition("time_zone", message)
-                .hint("start it with the same default_time_zone or TZ"))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Refuses a server on which the same trigger, function or query would compare strings differently.
-pub(super) async fn refuse_other_collations(
-    new: &mut Server,
-    existing: &mut Server,
-) -> Result<(), OperationError> {
-    let query = DefaultCollations::query();
-    let own = DefaultCollations::of_rows(&new.texts(&query).await?);
-    let expected = DefaultCollations::of_rows(&existing.texts(&query).await?);
-    let Some((charset, ChangedDefault { old, new })) = expected.changes(&own).0.pop_last() else {
-        return Ok(());
-    };
-    let message = format!(
-        "the new server's default collation of {charset} is {new}, but the cluster's is {old}"
-    );
-    Err(OperationError::precondition("collation", message).hint(
-        "use the shards' server version, or start it with their character_set_collations and old_mode",
-    ))
-}
-
-/// Refuses a server on which the same call would run another function.
-pub(super) async fn refuse_other_functions(
-    catalog: &Catalog,
-    new: &mut Server,
-    existing: &mut Server,
-) -> Result<(), OperationError> {
-    let names = catalog.functions().map(|(_, name, _)| name.to_owned()).collect();
-    let own = hidden(&mut Definitions(new), &names, OperationError::server_number).await?;
-    let expected =
-        hidden(&mut Definitions(existing), &names, OperationError::server_number).await?;
-    let Some(name) = own.symmetric_difference(&expected).next() else { return Ok(()) };
-    let message =
-        format!("the name of stored function {name} is built in on only some of the servers");
-    Err(OperationError::precondition("function", message)
-        .hint("use the shards' server version, or rename the function"))
 }
 
 impl Topology {

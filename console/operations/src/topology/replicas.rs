@@ -202,7 +202,7 @@ impl Topology {
                 self.refuse_same_server(&self.control.catalog(), &mut server).await?;
                 server.refuse_binlog_filter(&self.control.catalog()).await?;
                 if let Ok(mut primary) = self.control.server(&shard.name, &shard.primary).await {
-                    super::new_server::refuse_other_zone(&mut server, &mut primary).await?;
+                    super::new_settings::refuse_other_zone(&mut server, &mut primary).await?;
                 }
                 if !server.rows(LOGS_NO_UPDATES).await?.is_empty() {
                     let message = format!(

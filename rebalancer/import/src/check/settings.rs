@@ -11,7 +11,12 @@ use crate::{
     job::{ObjectKind, Settings},
     server::{Server, Sides},
 };
-use shardline_model::{import::Side, session_defaults::SYNTAX_MODES, sql::quote_identifier};
+use shardline_model::{
+    import::Side,
+    result_settings::{self, ChangedSetting, LOAD_ZONES, NAMED_ZONES, ResultSettings},
+    session_defaults::SYNTAX_MODES,
+    sql::quote_identifier,
+};
 use shardline_mysql::version::unsupported_server;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,16 +32,12 @@ const REQUIRED: [(&str, &str); 4] = [
 ];
 /// MySQL's name for what expressions and parameters get. MariaDB 11 has it in `character_set_collations`.
 const UTF8MB4_COLLATION: &str = "default_collation_for_utf8mb4";
-/// The defaults that change what an application's statements do.
-const BEHAVIOR: [&str; 12] = [
-    "sql_mode",
-    "group_concat_max_len",
+/// The defaults that change what an application's statements do, besides the [`ResultSettings`].
+const BEHAVIOR: [&str; 8] = [
     UTF8MB4_COLLATION,
     "time_zone",
     "system_time_zone",
-    "div_precision_increment",
-    "default_week_format",
-    "lc_time_names",
+    "explicit_defaults_for_timestamp",
     "tx_isolation",
     "transaction_isolation",
     "lower_case_table_names",
@@ -55,6 +56,11 @@ async fn variables(server: &mut Server) -> Result<Variables> {
     let mut all = Variables::from_iter(shown.into_iter().map(|[name, value]| (name, value)));
     let collation = server.value("SELECT COLLATION(CONVERT(_latin1'' USING utf8mb4))").await?;
     all.insert(UTF8MB4_COLLATION.to_owned(), collation);
+    let zones = match server.texts(result_settings::NAMED_ZONES_SQL).await {
+        Err(error) if error.is_rejection() => server.texts(result_settings::COMMON_ZONES_SQL).await,
+        zones => zones,
+    };
+    all.extend(zones?.into_iter().map(|[name, value]| (name, value)));
     Ok(all)
 }
 
@@ -128,26 +134,57 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
             format!("Set binlog_expire_logs_seconds to {RETENTION_MIN_S} or more."),
         );
     }
+    check_behavior(own, cluster, settings, report);
+}
+
+fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, report: &mut Report) {
     let uses_system_zone = own.get("time_zone").is_some_and(|it| it == "SYSTEM");
-    for name in BEHAVIOR.into_iter().filter(|it| *it != "system_time_zone" || uses_system_zone) {
-        if let Some((old, new)) =
-            own.get(name).zip(cluster.get(name)).filter(|(old, new)| old != new)
-        {
-            let message = format!("The source has {name}='{old}', and the shards have '{new}'.");
-            let fix = if name == UTF8MB4_COLLATION {
-                "Name the collation wherever an expression or a parameter names utf8mb4, or set \
-                 character_set_collations on MariaDB 11 shards."
-            } else {
-                "Give the shards the same value, or set it in the application's sessions."
-            };
-            if name == "sql_mode"
-                && !settings.follows_only
-                && syntax_modes(old) != syntax_modes(new)
-            {
+    let names = [
+        &["sql_mode", NAMED_ZONES][..],
+        &BEHAVIOR,
+        &result_settings::DYNAMIC,
+        &result_settings::STATIC,
+    ]
+    .concat();
+    let [own, cluster] = [own, cluster].map(|all| {
+        let compared = names.iter().filter(|it| **it != "system_time_zone" || uses_system_zone);
+        ResultSettings::of_rows(
+            compared.filter_map(|&it| Some([it.to_owned(), all.get(it)?.clone()])),
+        )
+    });
+    for ChangedSetting { name, old, new } in own.changes(&cluster) {
+        let message = format!("The source has {name}='{old}', and the shards have '{new}'.");
+        match name {
+            "sql_mode" if !settings.follows_only && syntax_modes(old) != syntax_modes(new) => {
                 let message = format!("{message} Statements would be read differently.");
                 let fix = "Set the source's sql_mode on the shards' servers, globally and in their options.";
                 report.add(Obstacle, "settings", message, fix);
-            } else {
+            }
+            UTF8MB4_COLLATION => {
+                let fix = "Name the collation wherever an expression or a parameter names utf8mb4, or set \
+                     character_set_collations on MariaDB 11 shards.";
+                report.add(Warning, "settings", message, fix);
+            }
+            NAMED_ZONES => {
+                let message = "The source has named time zones, and the shards have none, so CONVERT_TZ() would return NULL.";
+                report.add(
+                    Warning,
+                    "settings",
+                    message,
+                    format!("Run on each shard's primary: {LOAD_ZONES}"),
+                );
+            }
+            _ if result_settings::STATIC.contains(&name) => {
+                report.add(
+                    Warning,
+                    "settings",
+                    message,
+                    "Start the shards with the same value before the import.",
+                );
+            }
+            _ => {
+                let fix =
+                    "Give the shards the same value, or set it in the application's sessions.";
                 report.add(Warning, "settings", message, fix);
             }
         }

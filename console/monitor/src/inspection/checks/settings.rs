@@ -6,7 +6,10 @@ use crate::inspection::{
     LocalizedText, RawFinding,
     facts::ServerFacts,
 };
-use shardline_model::sql::quote_standard_string;
+use shardline_model::{
+    result_settings::{DYNAMIC, LOAD_ZONES, NAMED_ZONES, STATIC},
+    sql::quote_standard_string,
+};
 
 pub(super) const CHECKS: &[Check] = &[
     Check {
@@ -99,15 +102,10 @@ pub(super) const CHECKS: &[Check] = &[
             "影响计算结果的参数不一致",
         ),
         impact: LocalizedText(
-            "Division, week numbers and GROUP_CONCAT give different results on some shards.",
-            "除法精度、周数或 GROUP_CONCAT 的结果在不同分片上不同。",
+            "Division, dates, GROUP_CONCAT or full-text search give different results on some shards.",
+            "除法精度、日期、GROUP_CONCAT 或全文搜索的结果在不同分片上不同。",
         ),
-        look: |facts| {
-            drift(
-                facts,
-                &["div_precision_increment", "default_week_format", "group_concat_max_len"],
-            )
-        },
+        look: result_drift,
     },
     Check {
         id: "lock_wait_differs",
@@ -183,6 +181,18 @@ fn fixed_drift(facts: &Facts, name: &str) -> Vec<RawFinding> {
         let fix = Fix::file(format!("{name} = {usual}"));
         RawFinding::new(server.name(), format!("{name} = {value} ({usual})"), fix)
     })
+}
+
+fn result_drift(facts: &Facts) -> Vec<RawFinding> {
+    let mut findings = drift(facts, &DYNAMIC);
+    findings.extend(STATIC.iter().flat_map(|name| fixed_drift(facts, name)));
+    let lacks_zones = |server: &&ServerFacts| server.variable(NAMED_ZONES) == Some("missing");
+    if facts.reachable_servers().any(|it| it.variable(NAMED_ZONES) == Some("loaded")) {
+        findings.extend(facts.reachable_servers().filter(lacks_zones).map(|server| {
+            RawFinding::new(server.name(), "mysql.time_zone_name is empty", Fix::shell(LOAD_ZONES))
+        }));
+    }
+    findings
 }
 
 /// Formats a value for `SET`, quoting it unless it is a number.

@@ -1,10 +1,11 @@
 //! Test restore: restores a backup into a temporary local cluster, compares every row, and removes
 //! the cluster. This proves that the backup is restorable and measures the recovery time.
 
-use super::{
+use crate::logical::{
     compare::compare, definitions::LOST, progress::Progress, restore::restore, session::Login,
     store::StoredBackup, target::Target,
 };
+use crate::server_dump::environment::copy_time_zones;
 use rustix::process::{Pid, Signal, kill_process};
 use shardline_admin::{error::OperationError, exit::Failure, secret::random};
 use shardline_base::{Shutdown, chain};
@@ -14,6 +15,7 @@ use shardline_local::{
     directory::{ClusterDir, RunState},
 };
 use shardline_meta_client::{ClientConfig, MetaClient};
+use shardline_model::catalog::ServerAddress;
 use shardline_mysql::account::Account;
 use std::{
     ffi::OsString,
@@ -62,7 +64,8 @@ fn failed(failure: Failure) -> OperationError {
     OperationError::failed("sandbox", failure.message)
 }
 
-/// Restores into a temporary cluster of `shards` shards and compares all rows.
+/// Restores into a temporary cluster of `shards` shards and compares all rows. Its servers get the named
+/// time zones of `zone_source`, since events may need them.
 ///
 /// # Errors
 /// The cluster does not start, or the restore fails.
@@ -70,6 +73,7 @@ pub async fn test_restore(
     kept: &Arc<StoredBackup>,
     shards: u32,
     server: Option<&Path>,
+    zone_source: Option<(&ServerAddress, &Account)>,
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<TestRestoreResult, OperationError> {
@@ -80,6 +84,13 @@ pub async fn test_restore(
     let sandbox = Sandbox::start(&dir, &wanted, server, READY_MAX).await?;
     let target = sandbox.target().await?;
     let proved = async {
+        let catalog = target.catalog().await?;
+        for (source, shard) in zone_source.iter().cycle().zip(catalog.shards.values()) {
+            // The backup must be verifiable while its cluster is damaged.
+            if let Err(error) = copy_time_zones(*source, (&shard.primary, &target.account)).await {
+                tracing::warn!(%error, "cannot copy the time zones to the temporary cluster");
+            }
+        }
         // The events stay disabled, or they would change the rows.
         let mut findings = restore(kept, &target, &[], workers, progress).await?.notes;
         let recovery = begun.elapsed();
