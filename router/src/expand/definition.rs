@@ -102,13 +102,16 @@ fn without_introducers(definition: &[u8], mode: SqlMode, is_allowed: fn(char) ->
     };
     let edit = |at: usize| {
         let digits = tokens.text(at).strip_prefix(b"x'")?.strip_suffix(b"'")?;
-        let is_ours = tokens.kind(at - 1) == Some(TokenKind::Introducer)
-            && tokens.text(at - 1) == b"_utf8mb4";
+        let is_separator = tokens.is_keyword(at - 1, "SEPARATOR");
+        let is_ours = is_separator
+            || (tokens.kind(at - 1) == Some(TokenKind::Introducer)
+                && tokens.text(at - 1) == b"_utf8mb4");
         let value = String::from_utf8(HEXLOWER.decode(digits).ok()?).ok()?;
         let is_writable = (mode.utf8 || value.is_ascii()) && value.chars().all(is_allowed);
         let mut text = Vec::new();
         write_string(value.as_bytes(), mode.no_backslash_escapes, &mut text);
-        let range = tokens[at - 1].span.range().start..tokens[at].span.range().end;
+        let first = if is_separator { at } else { at - 1 };
+        let range = tokens[first].span.range().start..tokens[at].span.range().end;
         (is_ours && is_writable && !value.is_empty()).then_some((range, text))
     };
     shardline_syntax::ddl::splice(definition, Vec::from_iter((1..tokens.len()).filter_map(edit)))
