@@ -2,9 +2,6 @@
 
 use shardline_syntax::ddl::ShownTable;
 
-/// Engines whose rows belong to other tables or servers, in upper case.
-pub(crate) const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
-
 /// MariaDB does not show the definition of a MERGE table that it cannot open.
 const ER_WRONG_MRG_TABLE: u16 = 1168;
 

@@ -10,7 +10,7 @@ use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
 use shardline_backup::archive::{lifted_constraints::block_tables, shard_load::Leftovers};
-use shardline_backup::server_dump::{environment::VARIABLES, zone_rules::ZoneRules};
+use shardline_backup::server_dump::{environment::variables, zone_rules::ZoneRules};
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
@@ -176,8 +176,11 @@ async fn server_options(
     homes: &BTreeMap<ShardId, RestoreTarget>,
     login: &shardline_mysql::account::Account,
 ) -> Result<BTreeSet<String>, Failure> {
-    let query =
-        format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ('{}')", VARIABLES.join("', '"));
+    const WITHOUT_OPTION: [&str; 3] =
+        ["check_constraint_checks", "default_collation_for_utf8mb4", "foreign_key_checks"];
+    let mut names = variables();
+    names.retain(|it| !WITHOUT_OPTION.contains(it));
+    let query = format!("SHOW GLOBAL VARIABLES WHERE variable_name IN ('{}')", names.join("', '"));
     let mut options = BTreeSet::new();
     for home in homes.values() {
         for row in Server::connect("restored", &home.address, login).await?.texts(&query).await? {

@@ -5,22 +5,25 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The variables that `SET GLOBAL` can change, except `sql_mode` and `time_zone`.
-pub const DYNAMIC: [&str; 16] = [
+pub const DYNAMIC: [&str; 19] = [
     "block_encryption_mode",
     "check_constraint_checks",
     "cte_max_recursion_depth",
+    "default_collation_for_utf8mb4",
     "default_regex_flags",
     "default_week_format",
     "div_precision_increment",
     "foreign_key_checks",
     "ft_boolean_syntax",
     "group_concat_max_len",
+    "innodb_ft_enable_stopword",
     "lc_time_names",
     "max_recursive_iterations",
     "max_sort_length",
     "max_sp_recursion_depth",
     "old_mode",
-    "system_versioning_asof",
+    "regexp_stack_limit",
+    "regexp_time_limit",
     "windowing_use_high_precision",
 ];
 /// The variables that a server reads when it starts.

@@ -68,6 +68,25 @@ pub fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
     Err(SqlError::not_supported(reason, "remove ON UPDATE"))
 }
 
+/// Refuses a MERGE table that would not find its members' rows on its own shards.
+///
+/// # Errors
+/// A member in its definition `shown` has another distribution than `table`.
+pub fn check_members(
+    catalog: &Catalog,
+    table: &Table,
+    shown: &ShownTable<'_>,
+) -> Result<(), SqlError> {
+    let members = shown.members(&table.database);
+    let mut members = members.iter().filter_map(|(database, name)| catalog.table(database, name));
+    let Some(member) = members.find(|it| it.kind != table.kind) else { return Ok(()) };
+    let reason = format!(
+        "MERGE table '{}' would be on other shards than its member '{}'",
+        table.name, member.name
+    );
+    Err(SqlError::not_supported(reason, "create both with SINGLE ON the same shard, or use a view"))
+}
+
 /// Qualifies the COLOCATE table of a rule's clause with `database`, if it names none.
 pub fn in_database(mut clause: ShardingClause, database: &str) -> ShardingClause {
     let colocate = match &mut clause {

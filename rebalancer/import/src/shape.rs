@@ -89,6 +89,8 @@ fn leaf_cascades(
 /// Why a table cannot be imported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ShapeError {
+    #[error("its rows belong to other tables, and the binlog does not say to which")]
+    NoOwnRows,
     #[error("it has no primary key, and no unique key of NOT NULL columns")]
     NoKey,
     #[error("column {0} has the unsupported type {1}")]

@@ -5,7 +5,7 @@ use crate::{
     error::{ImportError, Result},
     job::Name,
     server::Server,
-    shape::Shape,
+    shape::{Shape, ShapeError},
 };
 use shardline_binlog::Family;
 use shardline_codec::{
@@ -144,10 +144,12 @@ impl Server {
             }
         }
         let mut shape = shape.map_err(|why| blocked(why.to_string()))?;
-        if self.side == Side::Cluster {
-            let create = self.create_table(name).await?;
-            shape.autocommits =
-                create.is_some_and(|it| !ShownTable::parse(&it).has_engine("InnoDB"));
+        let create = self.create_table(name).await?;
+        if let Some(shown) = create.as_deref().map(ShownTable::parse) {
+            if !shown.has_own_rows() {
+                return Err(blocked(format!("{}; drop it", ShapeError::NoOwnRows)));
+            }
+            shape.autocommits = self.side == Side::Cluster && !shown.has_engine("InnoDB");
         }
         Ok(shape)
     }

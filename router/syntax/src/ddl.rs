@@ -16,7 +16,7 @@ mod tests;
 
 pub use alter_table::{AlterSpec, AlterTable, DropKind, PartitionOperation};
 pub use column::{Attribute, AttributeKind, Column};
-pub use create_table::CreateTable;
+pub use create_table::{CreateTable, REMOTE_ENGINES};
 pub use element::{Element, ElementKind, ForeignKey, Index, IndexKind, Reference};
 pub use load_obstacles::{UnusedVirtualColumns, ZoneDependentCheck, set_default};
 pub use options::{SYSTEM_VERSIONING, TableOption};

@@ -63,6 +63,9 @@ mod slow {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_local_shard_gets_the_time_zones_and_variables() -> Result<()> {
         let cluster = cluster_with_own_settings().await?;
+        let more = "SET GLOBAL innodb_ft_enable_stopword = 0 /*M! , GLOBAL old_mode = '' */ \
+                    /*!80000 , GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_general_ci' */";
+        sql::run(&mut cluster.connect_shard("s1").await?, &[more]).await?;
         ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await?;
         check_new_shard(&cluster, cluster.connect_shard("s2").await?).await
     }

@@ -1,9 +1,12 @@
 //! Copies of definitions that `SHOW CREATE` fails for, or prints incompletely.
 
 mod slow {
-    use crate::operations::{ends_with, json};
+    use crate::{
+        import::cluster,
+        operations::{ends_with, json},
+    };
     use anyhow::{Context, Result, ensure};
-    use shardline_tests::{UpCluster, sql};
+    use shardline_tests::{UpCluster, import::Source, sql};
 
     const TWO_SHARDS: [&str; 4] = ["--shards", "2", "--compute", "0"];
 
@@ -70,6 +73,75 @@ mod slow {
             json(&cluster, &["restore", "start", &id, "--overwrite", "--yes"]).await?;
             assert_eq!(sql::rows(&mut client, "SELECT * FROM d.u").await?, [["1"]], "{damage}");
         }
+
+        let refusal =
+            ends_with(&cluster, 5, &["restore", "start", &id, "--table", "d.u", "--as", "old"])
+                .await?;
+        ensure!(refusal.contains("d.u has no rows of its own"), "{refusal}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_merge_table_must_be_on_the_shard_of_its_members() -> Result<()> {
+        let cluster = UpCluster::start(&TWO_SHARDS, None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE near (id INT) ENGINE=MyISAM SINGLE ON s1",
+            "CREATE TABLE far (id INT) ENGINE=MyISAM SINGLE ON s2",
+            "CREATE TABLE u (id INT) ENGINE=MERGE UNION=(d.near) SINGLE ON s1",
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        for statement in [
+            "CREATE TABLE v (id INT) ENGINE=MERGE UNION=(near, far) SINGLE ON s1",
+            "ALTER TABLE u UNION=(d.far, d.near)",
+        ] {
+            assert_eq!(sql::error_of(&mut client, statement).await?, 1235, "{statement}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_import_refuses_a_merge_table_also_if_it_is_created_later() -> Result<()> {
+        let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let merge = "CREATE TABLE shop.u (id INT PRIMARY KEY) ENGINE=MERGE UNION=(shop.m)";
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.m (id INT PRIMARY KEY) ENGINE=MyISAM",
+            merge,
+        ];
+        source.run(&schema).await?;
+        let arguments = source.arguments("shop");
+        let checked = import.ends_with(5, &format!("check {arguments}")).await?;
+        ensure!(checked.contains("its rows belong to other tables"), "{checked}");
+
+        let cutover = "cutover 1 --old-server unchanged --yes";
+        source.run(&["DROP TABLE shop.u"]).await?;
+        import.ends_with(0, &format!("start {arguments} --follow-only --yes")).await?;
+        source.run(&[merge]).await?;
+        let refusal = import.ends_with(1, cutover).await?;
+        ensure!(refusal.contains("its rows belong to other tables"), "{refusal}");
+        source.run(&["DROP TABLE shop.u"]).await?;
+        import.ends_with(0, cutover).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restored_view_keeps_a_separator_with_a_backslash() -> Result<()> {
+        let cluster = UpCluster::start(&TWO_SHARDS, None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d CHARSET utf8mb4",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, a CHAR(1)) SHARD BY HASH (id)",
+            "INSERT INTO d.t VALUES (1, 'a'), (2, 'b')",
+            r"CREATE VIEW d.v AS SELECT GROUP_CONCAT(a ORDER BY id SEPARATOR '·\\') g FROM d.t",
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        json(&cluster, &["restore", "start", &backup(&cluster).await?, "--overwrite", "--yes"])
+            .await?;
+        assert_eq!(sql::value(&mut client, "SELECT * FROM d.v").await?, r"a·\b");
         Ok(())
     }
 

@@ -6,7 +6,6 @@ use super::{
     objects::{KINDS, list_sql},
     progress::Progress,
     replace::{DISPLACED_PREFIX, tables_of},
-    restore::has_own_rows,
     row_inclusion::{RowInclusion, Side},
     row_values::split_generated,
     session::Session,
@@ -104,7 +103,7 @@ async fn check_tables(
         if table.is_view()
             || is_staged(&table.name)
             || table.name.starts_with(DISPLACED_PREFIX)
-            || entry.is_some_and(|it| !has_own_rows(it))
+            || entry.is_some_and(|it| !it.definition().has_own_rows())
             || session
                 .rows(format!("SELECT 1 FROM {name} WHERE {written} LIMIT 1"))
                 .await?

@@ -26,10 +26,7 @@ use super::{
     target::Target,
     zones,
 };
-use crate::{
-    empty_geometry,
-    engines::{REMOTE_ENGINES, needs_ascending_ids},
-};
+use crate::{empty_geometry, engines::needs_ascending_ids};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
@@ -276,7 +273,7 @@ async fn load_tables(
     }
     // Both have ignored errors.
     if is_resumed || reloads {
-        let tables = entries.iter().filter(|it| has_own_rows(it)).cloned().collect();
+        let tables = entries.iter().filter(|it| it.definition().has_own_rows()).cloned().collect();
         let loaded = Manifest { format: kept.manifest.format, tables, ..Manifest::default() };
         if let Some(difference) = compare(&loaded, target, workers, progress).await?.pop() {
             return Err(OperationError::failed(
@@ -322,7 +319,7 @@ async fn loader(
     let (mut parts, mut is_loaded) = (Vec::new(), Vec::new());
     for (place, table) in tables.iter_mut().enumerate() {
         let entry = &entries[place];
-        if !has_own_rows(entry) {
+        if !entry.definition().has_own_rows() {
             continue;
         }
         let mut loaded = files_loaded.saturating_sub(is_loaded.len());
@@ -355,12 +352,6 @@ async fn loader(
     }
     let (kept, target, progress) = (kept.clone(), target.clone(), progress.clone());
     Ok(Loader { kept, target, tables, parts: Mutex::new(parts.into()), checkpoint, progress })
-}
-
-/// Loading a MERGE table, for example, would write its rows to another table a second time.
-pub(super) fn has_own_rows(table: &TableEntry) -> bool {
-    let definition = table.definition();
-    !REMOTE_ENGINES.iter().any(|engine| definition.has_engine(engine))
 }
 
 async fn define(
@@ -519,7 +510,7 @@ async fn count_and_index(login: &Login, entries: &[TableEntry]) -> Result<(), Op
     let mut session = Session::open(login).await?;
     // The shards' own indexes on virtual columns are in this zone.
     session.run("SET time_zone = DEFAULT").await?;
-    for table in entries.iter().filter(|table| has_own_rows(table)) {
+    for table in entries.iter().filter(|table| table.definition().has_own_rows()) {
         let name = quote_qualified(&table.database, &table.name);
         let versions = if table.history { " FOR SYSTEM_TIME ALL" } else { "" };
         let counted = session.texts(&format!("SELECT COUNT(*) FROM {name}{versions}")).await?;

@@ -12,7 +12,7 @@ use shardline_syntax::{ddl::ShownTable, trigger::with_database_collation};
 /// table gets that name in its database, and has no foreign keys or triggers.
 ///
 /// # Errors
-/// The backup lacks one of the tables, or `rename` is given for other than one table.
+/// The backup lacks one of the tables, or `rename` is given for other than one table with its own rows.
 pub fn select(
     manifest: &mut Manifest,
     tables: &[String],
@@ -44,6 +44,14 @@ pub fn select(
         keep_inherited_collation(trigger, current, manifest.is_mariadb);
     }
     if let Some((table, name)) = kept.first_mut().zip(rename) {
+        if !table.definition().has_own_rows() {
+            let message = format!(
+                "{} has no rows of its own, so its copy would show and change current ones",
+                table.full_name()
+            );
+            return Err(OperationError::precondition("engine", message)
+                .hint("restore the tables that store its rows"));
+        }
         table.create = renamed(&table.create, name);
         name.clone_into(&mut table.name);
     }

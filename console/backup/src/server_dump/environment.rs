@@ -9,7 +9,7 @@ use super::{
 };
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
-use shardline_model::catalog::ServerAddress;
+use shardline_model::{catalog::ServerAddress, result_settings};
 use shardline_mysql::account::Account;
 
 const ZONE_TABLES: [&str; 5] = [
@@ -19,19 +19,12 @@ const ZONE_TABLES: [&str; 5] = [
     "time_zone_transition_type",
     "time_zone_leap_second",
 ];
-/// The global variables that a binlog omits, and that affect the rows or tables which it gives.
-pub const VARIABLES: [&str; 10] = [
-    "time_zone",
-    "div_precision_increment",
-    "default_week_format",
-    "lc_time_names",
-    "default_storage_engine",
-    "innodb_default_row_format",
-    "innodb_ft_enable_stopword",
-    "block_encryption_mode",
-    "default_regex_flags",
-    "old_mode",
-];
+/// The global variables that a binlog omits, and that affect the rows or tables which it gives or the
+/// results of later statements.
+pub fn variables() -> Vec<&'static str> {
+    let own = ["time_zone", "sql_mode", "default_storage_engine", "innodb_default_row_format"];
+    [&own[..], &result_settings::DYNAMIC].concat()
+}
 
 /// Starts the first line of a script in format 1.
 const STARTUP_MARK: &str = "-- startup 1: ";
@@ -99,7 +92,7 @@ pub async fn copy_time_zones(
     dump_time_zones(source, account, &mut loader.connection).await
 }
 
-/// Writes a script that gives a new server this one's time zones and [`VARIABLES`]. Blocks the thread.
+/// Writes a script that gives a new server this one's time zones and [`variables`]. Blocks the thread.
 pub(crate) fn write_script(
     address: &ServerAddress,
     account: &Account,
@@ -118,7 +111,7 @@ pub(crate) fn write_script(
 
         let sink = &mut Script(out);
         dump_time_zones(address, account, sink).await?;
-        for name in VARIABLES {
+        for name in variables() {
             if source.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?.is_empty() {
                 continue;
             }

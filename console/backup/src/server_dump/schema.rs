@@ -4,7 +4,7 @@ use super::{
     mismatched_keys, programs,
     source::{Source, texts},
 };
-use crate::engines::{REMOTE_ENGINES, needs_ascending_ids};
+use crate::engines::needs_ascending_ids;
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
@@ -14,6 +14,7 @@ use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_syntax::ddl::REMOTE_ENGINES;
 use shardline_syntax::ddl::ShownTable;
 use std::collections::{BTreeMap, BTreeSet};
 

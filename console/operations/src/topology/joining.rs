@@ -102,6 +102,8 @@ impl Topology {
         if request.local {
             new_settings::adopt((&mut target, &primary), (&mut from, &source.primary), account)
                 .await?;
+            // A session keeps the values that it began with.
+            target = self.control.server(&request.name, &primary).await?;
         } else {
             new_settings::refuse_other_zone(&mut target, &mut from).await?;
         }

@@ -15,6 +15,10 @@ use shardline_model::{
 };
 use shardline_mysql::account::Account;
 
+/// The variables that a local server takes over besides the [`ResultSettings`].
+const ALSO_ADOPTED: &str = "'time_zone', 'max_allowed_packet', 'explicit_defaults_for_timestamp', \
+     'transaction_isolation', 'tx_isolation'";
+
 /// Gives a server that the cluster has just started the time zones and the global variables of the
 /// `existing` one. Both have the same options, but `SET GLOBAL` or a recovery may have changed some.
 pub(super) async fn adopt(
@@ -23,7 +27,7 @@ pub(super) async fn adopt(
     account: &Account,
 ) -> Result<(), OperationError> {
     copy_time_zones((existing_address, account), (new_address, account)).await?;
-    let query = format!("{} OR Variable_name = 'time_zone'", ResultSettings::query());
+    let query = format!("{} OR Variable_name IN ({ALSO_ADOPTED})", ResultSettings::query());
     let own = ResultSettings::of_rows(new.texts(&query).await?);
     let expected = ResultSettings::of_rows(existing.texts(&query).await?);
     let assignments = expected.changes(&own).filter(|it| !STATIC.contains(&it.name)).map(|it| {

@@ -240,7 +240,15 @@ fn check_table(table: &mut SourceTable, dialect: &Dialect, report: &mut Report) 
             fix,
         );
     }
-    if table.listed.engine != "InnoDB" {
+    if !ShownTable::parse(&table.create).has_own_rows() {
+        let message = format!("{name} cannot be imported: {}.", ShapeError::NoOwnRows);
+        report.add(
+            Obstacle,
+            "table",
+            message,
+            "Replace it by a view, or create it again after the import.",
+        );
+    } else if table.listed.engine != "InnoDB" {
         let message = format!(
             "{name} uses {}, so it cannot be part of distributed transactions or data moves.",
             table.listed.engine

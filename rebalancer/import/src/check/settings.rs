@@ -33,8 +33,7 @@ const REQUIRED: [(&str, &str); 4] = [
 /// MySQL's name for what expressions and parameters get. MariaDB 11 has it in `character_set_collations`.
 const UTF8MB4_COLLATION: &str = "default_collation_for_utf8mb4";
 /// The defaults that change what an application's statements do, besides the [`ResultSettings`].
-const BEHAVIOR: [&str; 8] = [
-    UTF8MB4_COLLATION,
+const BEHAVIOR: [&str; 7] = [
     "time_zone",
     "system_time_zone",
     "explicit_defaults_for_timestamp",
@@ -55,7 +54,7 @@ async fn variables(server: &mut Server) -> Result<Variables> {
     let shown = server.texts("SHOW GLOBAL VARIABLES").await?;
     let mut all = Variables::from_iter(shown.into_iter().map(|[name, value]| (name, value)));
     let collation = server.value("SELECT COLLATION(CONVERT(_latin1'' USING utf8mb4))").await?;
-    all.insert(UTF8MB4_COLLATION.to_owned(), collation);
+    all.entry(UTF8MB4_COLLATION.to_owned()).or_insert(collation);
     let zones = match server.texts(result_settings::NAMED_ZONES_SQL).await {
         Err(error) if error.is_rejection() => server.texts(result_settings::COMMON_ZONES_SQL).await,
         zones => zones,

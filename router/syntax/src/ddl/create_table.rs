@@ -4,6 +4,9 @@ use super::{Column, Element, Name, SYSTEM_VERSIONING, Span, TableOption, options
 use crate::cursor::Cursor;
 use shardline_lexer::TokenKind;
 
+/// Engines whose rows belong to other tables or servers, in upper case.
+pub const REMOTE_ENGINES: [&str; 4] = ["MRG_MYISAM", "FEDERATED", "SPIDER", "CONNECT"];
+
 /// A `CREATE TABLE` or `CREATE SEQUENCE` statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateTable {
@@ -69,6 +72,12 @@ impl CreateTable {
     /// Whether it names this storage engine.
     pub fn has_engine(&self, engine: &str) -> bool {
         self.option("ENGINE").is_some_and(|it| it.value.eq_ignore_ascii_case(engine))
+    }
+
+    /// Whether its engine is none of the [`REMOTE_ENGINES`]. To copy the rows of such a table would
+    /// write them to the other table a second time.
+    pub fn has_own_rows(&self) -> bool {
+        !REMOTE_ENGINES.iter().any(|engine| self.has_engine(engine))
     }
 
     /// Whether the table has `WITH SYSTEM VERSIONING`.

@@ -236,6 +236,24 @@ impl<'a> ShownTable<'a> {
         self.without_counter().split_off(self.body.as_ref().map_or(0, |body| body.start))
     }
 
+    /// The databases and names of a MERGE table's members. The table is in `database`.
+    pub fn members(&self, database: &str) -> Vec<(String, String)> {
+        let Some(union) = self.option("UNION") else { return Vec::new() };
+        with_tokens(self.text[union.span.clone()].as_bytes(), |sql| {
+            let tokens = sql.tokens();
+            let name = |at: usize| tokens.identifier(at).unwrap_or_default().into_owned();
+            let is_dot = |at: usize| tokens.kind(at) == Some(TokenKind::Dot);
+            let names = (3..tokens.len()).filter(|at| {
+                matches!(tokens.kind(at + 1), Some(TokenKind::Comma | TokenKind::RightParen))
+            });
+            names
+                .map(|at| {
+                    (if is_dot(at - 1) { name(at - 2) } else { database.to_owned() }, name(at))
+                })
+                .collect()
+        })
+    }
+
     /// The text with other elements.
     pub fn with_lines(&self, lines: &[impl std::borrow::Borrow<str>]) -> String {
         let Some(body) = &self.body else { return self.text.to_owned() };

@@ -99,6 +99,9 @@ pub(super) async fn prepare(
     let (database, name) = (now.database.clone(), now.table.clone());
     let auto_increment = definition.auto_increment;
     let mut new = Table { columns, database, name, auto_increment, ..Table::clone(old) };
+    if before.members(&old.database) != after.members(&old.database) {
+        shardline_ddl::sharding::check_members(catalog, old, &after)?;
+    }
     let is_traceable = clauses.is_traceable_by_name(old, &new);
     let key_columns = old.key_column_names().into_iter();
     let key_columns = key_columns.filter_map(|name| clauses.successor(&new, name));

@@ -72,6 +72,7 @@ pub(super) async fn prepare(
     made.changes = vec![change];
     let new = after.table(&table.database, &table.table).cloned();
     let new = new.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
+    shardline_ddl::sharding::check_members(catalog, &new, &ShownTable::parse(&text))?;
     let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
     for index in like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id)) {
         let plain = ShownTable::parse(&text)
