@@ -185,7 +185,9 @@ async fn server_options(
     for home in homes.values() {
         for row in Server::connect("restored", &home.address, login).await?.texts(&query).await? {
             options.insert(
-                format!("--{}", row.join("=")).replace("--time_zone", "--default_time_zone"),
+                format!("--{}", row.join("="))
+                    .replace("--time_zone", "--default_time_zone")
+                    .replace("--tx_", "--transaction_"),
             );
         }
     }

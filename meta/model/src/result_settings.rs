@@ -4,8 +4,12 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The variables that `SET GLOBAL` can change, except `sql_mode` and `time_zone`.
-pub const DYNAMIC: [&str; 19] = [
+/// The variables that `SET GLOBAL` can change, and that have an inspection of their own.
+pub const MODES: [&str; 2] = ["collation_server", "sql_mode"];
+/// The other such variables, except `time_zone`.
+pub const DYNAMIC: [&str; 21] = [
+    "auto_increment_increment",
+    "auto_increment_offset",
     "block_encryption_mode",
     "check_constraint_checks",
     "cte_max_recursion_depth",
@@ -75,13 +79,10 @@ pub struct ChangedSetting<'a> {
 }
 
 impl ResultSettings {
-    /// The query for the names and values of `sql_mode` and the other variables.
+    /// The query for the names and values of the variables.
     pub fn query() -> String {
-        format!(
-            "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('sql_mode', '{}', '{}')",
-            DYNAMIC.join("', '"),
-            STATIC.join("', '")
-        )
+        let names = [&MODES[..], &DYNAMIC, &STATIC].concat().join("', '");
+        format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('{names}')")
     }
 
     /// Reads rows of a name and a value.

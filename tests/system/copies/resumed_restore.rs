@@ -59,6 +59,10 @@ mod slow {
         ] {
             sql::run(&mut client, &["DROP DATABASE d"]).await?;
             cancel(&cluster, &restore, "status", "loading rows", 5_001).await?;
+            if !restarts {
+                let partial = json(&cluster, &["backup", "create"]).await?;
+                ensure!(partial["omitted"].to_string().contains("had not loaded yet"), "{partial}");
+            }
             sql::run(&mut client, &["CREATE VIEW d.later AS SELECT 1"]).await?;
             ensure!(
                 ends_with(&cluster, 1, &restore).await?.contains("d.later is not from the backup")

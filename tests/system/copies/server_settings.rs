@@ -63,11 +63,31 @@ mod slow {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_local_shard_gets_the_time_zones_and_variables() -> Result<()> {
         let cluster = cluster_with_own_settings().await?;
-        let more = "SET GLOBAL innodb_ft_enable_stopword = 0 /*M! , GLOBAL old_mode = '' */ \
+        let more = "SET GLOBAL collation_server = 'utf8mb4_bin', GLOBAL innodb_ft_enable_stopword = 0 \
+                    /*M! , GLOBAL old_mode = '' */ \
                     /*!80000 , GLOBAL default_collation_for_utf8mb4 = 'utf8mb4_general_ci' */";
         sql::run(&mut cluster.connect_shard("s1").await?, &[more]).await?;
         ends_with(&cluster, 0, &["shard", "add", "s2", "--local"]).await?;
         check_new_shard(&cluster, cluster.connect_shard("s2").await?).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_promoted_replica_computes_as_its_former_primary() -> Result<()> {
+        let cluster = cluster_with_own_settings().await?;
+        let more = "SET GLOBAL time_zone = 'Test/East', GLOBAL innodb_lock_wait_timeout = 77";
+        sql::run(&mut cluster.connect_shard("s1").await?, &[more]).await?;
+        let (other, _) = start_server(&cluster, &["--default-time-zone=+02:00"]).await?;
+        let address = format!("127.0.0.1:{}", other.port());
+        let refusal =
+            ends_with(&cluster, 5, &["shard", "add-replica", "s1", "--server", &address]).await?;
+        ensure!(refusal.contains("lc_time_names='en_US' instead of 'de_DE'"), "{refusal}");
+
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+        ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]).await?;
+        let query = "SELECT MONTHNAME(at), id / 3, FROM_UNIXTIME(1), @@innodb_lock_wait_timeout FROM d.t WHERE id = 1";
+        let rows = sql::rows(&mut cluster.connect().await?, query).await?;
+        assert_eq!(rows, [["Januar", "0.33", "1970-01-01 02:00:01", "77"]]);
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

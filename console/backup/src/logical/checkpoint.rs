@@ -5,8 +5,9 @@ use super::{
     target::Target,
 };
 use serde::{Deserialize, Serialize};
-use shardline_model::{catalog::Catalog, change::Change, id::TableId};
+use shardline_model::{catalog::Catalog, change::Change, id::TableId, reserved_names::is_staged};
 use shardline_replicate::checkpoint::Tracker;
+use std::collections::BTreeSet;
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -50,6 +51,14 @@ impl Checkpoint {
     /// The names under which the tables are being filled.
     pub(super) fn table_names(&self, catalog: &Catalog) -> Vec<String> {
         self.tables.iter().filter_map(|id| Some(catalog.table_by_id(*id)?.name.clone())).collect()
+    }
+
+    /// The databases with tables that a restore is filling under their final names, or has left unfilled.
+    pub(super) fn unfilled_databases(catalog: &Catalog) -> BTreeSet<String> {
+        let records = catalog.records.get(KIND).into_iter().flat_map(|all| all.values());
+        let saved = records.filter_map(|it| serde_json::from_str::<Self>(&it.text).ok());
+        let tables = saved.flat_map(|it| it.tables).filter_map(|id| catalog.table_by_id(id));
+        tables.filter(|it| !is_staged(&it.name)).map(|it| it.database.clone()).collect()
     }
 
     /// Removes the backup's checkpoint, and any whose tables are gone.

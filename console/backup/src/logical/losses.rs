@@ -1,6 +1,7 @@
 //! Names what a backup lacks of its tables. No I/O.
 
 use super::{
+    checkpoint::Checkpoint,
     manifest::{Manifest, TableEntry},
     replace::DISPLACED_PREFIX,
 };
@@ -61,7 +62,11 @@ pub fn unfinished_databases(catalog: &Catalog, databases: &[String]) -> Vec<Stri
             "any constraints and stored programs that its unfinished restore had not created yet",
         )
     });
+    let unfilled = Checkpoint::unfilled_databases(catalog).into_iter();
     imported
+        .chain(
+            unfilled.map(|name| (name, "any rows that its unfinished restore had not loaded yet")),
+        )
         .chain(restored)
         .filter(|(name, _)| databases.is_empty() || databases.contains(name))
         .map(|(name, missing)| format!("{name} ({missing})"))

@@ -22,8 +22,16 @@ const ZONE_TABLES: [&str; 5] = [
 /// The global variables that a binlog omits, and that affect the rows or tables which it gives or the
 /// results of later statements.
 pub fn variables() -> Vec<&'static str> {
-    let own = ["time_zone", "sql_mode", "default_storage_engine", "innodb_default_row_format"];
-    [&own[..], &result_settings::DYNAMIC].concat()
+    let own = [
+        "default_storage_engine",
+        "explicit_defaults_for_timestamp",
+        "innodb_default_row_format",
+        "system_versioning_alter_history",
+        "time_zone",
+        "transaction_isolation",
+        "tx_isolation",
+    ];
+    [&own[..], &result_settings::MODES, &result_settings::DYNAMIC].concat()
 }
 
 /// Starts the first line of a script in format 1.

@@ -46,7 +46,7 @@ const OTHERS_MAX: Duration = Duration::from_secs(4);
 
 /// Reads the server variables that checks use.
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'datadir', \
-     'character_set_server', 'collation_server', 'lower_case_table_names', 'time_zone', \
+     'character_set_server', 'lower_case_table_names', 'time_zone', \
      'system_time_zone', 'tx_isolation', 'transaction_isolation', 'max_allowed_packet', \
      'innodb_lock_wait_timeout', \
      'lock_wait_timeout', 'explicit_defaults_for_timestamp', 'log_bin', 'binlog_format', 'binlog_row_image', \

@@ -100,14 +100,19 @@ impl Topology {
         self.refuse_same_server(&catalog, &mut target).await?;
         let account = &self.control.account;
         if request.local {
-            new_settings::adopt((&mut target, &primary), (&mut from, &source.primary), account)
-                .await?;
+            copy_time_zones((&source.primary, account), (&primary, account)).await?;
+            new_settings::adopt(&mut target, &mut from).await?;
             // A session keeps the values that it began with.
             target = self.control.server(&request.name, &primary).await?;
         } else {
             new_settings::refuse_other_zone(&mut target, &mut from).await?;
         }
         new_settings::refuse_differing(&catalog, &mut target, &mut from).await?;
+        for replica in &replicas {
+            let mut replica = self.control.server(&request.name, replica).await?;
+            new_settings::refuse_other_zone(&mut replica, &mut from).await?;
+            new_settings::refuse_other_variables(&mut replica, &mut from).await?;
+        }
         match known {
             Some(_) => new_server::clear(&catalog, &mut target).await?,
             None => new_server::prepare(&catalog, &mut target).await?,

@@ -1,7 +1,7 @@
 //! Replica management: adding and removing replicas, switchover, the failover policy and the
 //! supervisor's journal.
 
-use super::Topology;
+use super::{Topology, new_settings};
 use crate::{ShardView, view::named};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -188,7 +188,7 @@ impl Topology {
                     OperationError::precondition("not_local", "this process runs no servers")
                 })?;
                 let address = local.add_replica(&shard.name).await?;
-                if let Err(error) = self.join_replica(name, &address).await {
+                if let Err(error) = self.join_local_replica(&shard, &address).await {
                     local.remove_replica(&address, None).await?;
                     return Err(error);
                 }
@@ -202,7 +202,8 @@ impl Topology {
                 self.refuse_same_server(&self.control.catalog(), &mut server).await?;
                 server.refuse_binlog_filter(&self.control.catalog()).await?;
                 if let Ok(mut primary) = self.control.server(&shard.name, &shard.primary).await {
-                    super::new_settings::refuse_other_zone(&mut server, &mut primary).await?;
+                    new_settings::refuse_other_zone(&mut server, &mut primary).await?;
+                    new_settings::refuse_other_variables(&mut server, &mut primary).await?;
                 }
                 if !server.rows(LOGS_NO_UPDATES).await?.is_empty() {
                     let message = format!(
@@ -218,6 +219,26 @@ impl Topology {
             }
         }
         self.shard(name).await
+    }
+
+    /// Joins a server that the cluster has started, with its primary's global variables.
+    async fn join_local_replica(
+        &self,
+        shard: &Shard,
+        address: &ServerAddress,
+    ) -> Result<(), OperationError> {
+        let adopt = || async {
+            let mut primary = self.control.server(&shard.name, &shard.primary).await?;
+            new_settings::adopt(&mut self.control.server(&shard.name, address).await?, &mut primary)
+                .await
+        };
+        adopt().await?;
+        self.join_replica(&shard.name, address).await?;
+        // A clone restarts the server, and only now does it have the named time zones.
+        if let Err(error) = adopt().await {
+            tracing::warn!(%error, "cannot give the new replica its primary's variables");
+        }
+        Ok(())
     }
 
     /// Joins a replica. A concurrent primary change drops all connections and is reported as such.

@@ -40,7 +40,7 @@ const BEHAVIOR: [&str; 7] = [
     "tx_isolation",
     "transaction_isolation",
     "lower_case_table_names",
-    "auto_increment_increment",
+    "max_allowed_packet",
 ];
 /// A binlog that is kept for less than this may be purged during a copy or an outage, in seconds.
 const RETENTION_MIN_S: u64 = 86_400;
@@ -139,7 +139,8 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
 fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, report: &mut Report) {
     let uses_system_zone = own.get("time_zone").is_some_and(|it| it == "SYSTEM");
     let names = [
-        &["sql_mode", NAMED_ZONES][..],
+        &[NAMED_ZONES][..],
+        &result_settings::MODES,
         &BEHAVIOR,
         &result_settings::DYNAMIC,
         &result_settings::STATIC,
