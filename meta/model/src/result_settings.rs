@@ -30,13 +30,14 @@ pub const DYNAMIC: [&str; 21] = [
     "regexp_time_limit",
     "windowing_use_high_precision",
 ];
-/// The variables that a server reads when it starts.
-pub const STATIC: [&str; 6] = [
+/// The variables that a server must have from its start, since its full-text indexes are built with them.
+pub const STATIC: [&str; 7] = [
     "ft_max_word_len",
     "ft_min_word_len",
     "ft_stopword_file",
     "innodb_ft_max_token_size",
     "innodb_ft_min_token_size",
+    "innodb_ft_server_stopword_table",
     "ngram_token_size",
 ];
 /// How a server behaves that lacks the variable.

@@ -91,6 +91,22 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_server_without_the_stopword_table_is_not_added() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let setup = [
+            "CREATE TABLE mysql.words (value VARCHAR(30)) ENGINE=InnoDB",
+            "SET GLOBAL innodb_ft_server_stopword_table = 'mysql/words'",
+        ];
+        sql::run(&mut cluster.connect_shard("s1").await?, &setup).await?;
+
+        for [verb, shard] in [["add-replica", "s1"], ["add", "s2"]] {
+            let refusal = ends_with(&cluster, 5, &["shard", verb, shard, "--local"]).await?;
+            ensure!(refusal.contains("instead of 'mysql/words'"), "{refusal}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn another_server_needs_the_variables_and_gets_the_time_zones() -> Result<()> {
         let cluster = cluster_with_own_settings().await?;
         let (other, _) = start_server(&cluster, &["--innodb-ft-min-token-size=4"]).await?;

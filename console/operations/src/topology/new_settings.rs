@@ -14,12 +14,14 @@ use shardline_model::{
 };
 
 /// The session variables whose global values belong to one server or to its role, as do those of the binlog.
-const NOT_ADOPTED: [&str; 9] = [
+const NOT_ADOPTED: [&str; 10] = [
     "character_set_database",
     "collation_database",
     "gtid_domain_id",
     "gtid_owned",
     "innodb_strict_mode",
+    // The accounts that proxies create would not be able to log in.
+    "old_passwords",
     "server_id",
     "sql_slave_skip_counter",
     "transaction_read_only",

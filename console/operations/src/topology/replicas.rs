@@ -229,8 +229,9 @@ impl Topology {
     ) -> Result<(), OperationError> {
         let adopt = || async {
             let mut primary = self.control.server(&shard.name, &shard.primary).await?;
-            new_settings::adopt(&mut self.control.server(&shard.name, address).await?, &mut primary)
-                .await
+            let mut replica = self.control.server(&shard.name, address).await?;
+            new_settings::adopt(&mut replica, &mut primary).await?;
+            new_settings::refuse_other_variables(&mut replica, &mut primary).await
         };
         adopt().await?;
         self.join_replica(&shard.name, address).await?;
