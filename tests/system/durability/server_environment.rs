@@ -47,6 +47,32 @@ async fn recoveries_and_replicas_have_the_time_zones() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn recovery_keeps_variables_and_a_large_memory_table() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let globals = "SET GLOBAL max_heap_table_size = 67108864, GLOBAL collation_server = 'utf8mb4_bin', \
+                   GLOBAL auto_increment_increment = 10";
+    sql::run(&mut cluster.connect_shard("s1").await?, &[globals]).await?;
+    let rows = Vec::from_iter((0..6_000).map(|id| format!("({id}, 'x')"))).join(",");
+    let writes = [
+        "SET max_heap_table_size = 67108864",
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, v VARCHAR(1000)) CHARSET=utf8mb4 ENGINE=MEMORY",
+        &format!("INSERT INTO d.t VALUES {rows}"),
+    ];
+    sql::run(&mut cluster.connect().await?, &writes).await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+
+    let recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    let query =
+        "SELECT COUNT(*), @@global.collation_server, @@global.auto_increment_increment FROM d.t";
+    let found = sql::rows(&mut recovered.connect_shard("s1").await?, query).await?;
+    assert_eq!(found, [["6000", "utf8mb4_bin", "10"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_serves_after_its_primary_has_lost_its_port() -> Result<()> {
     let mut cluster =
         UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;

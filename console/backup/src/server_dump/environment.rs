@@ -26,6 +26,7 @@ pub fn variables() -> Vec<&'static str> {
         "default_storage_engine",
         "explicit_defaults_for_timestamp",
         "innodb_default_row_format",
+        "max_heap_table_size",
         "system_versioning_alter_history",
         "time_zone",
         "transaction_isolation",
