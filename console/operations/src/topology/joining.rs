@@ -109,7 +109,10 @@ impl Topology {
         }
         new_settings::refuse_differing(&catalog, &mut target, &mut from).await?;
         for replica in &replicas {
-            let mut replica = self.control.server(&request.name, replica).await?;
+            // A replica may start later; the inspection compares it then.
+            let Ok(mut replica) = self.control.server(&request.name, replica).await else {
+                continue;
+            };
             new_settings::refuse_other_zone(&mut replica, &mut from).await?;
             new_settings::refuse_other_variables(&mut replica, &mut from).await?;
         }
