@@ -172,6 +172,40 @@ async fn check_existing_rows(
     Ok(findings)
 }
 
+/// The rows that a move's source may have, of a table whose other rows the move would hide.
+#[derive(Clone, Debug)]
+pub(crate) struct ExpectedRows {
+    /// The table's quoted and qualified name.
+    pub(crate) table: String,
+    /// An SQL condition.
+    pub(crate) condition: String,
+}
+
+/// Reports tables with rows that the source does not own. Queries find those only as long as they
+/// go to it, and no move takes them along.
+pub(crate) async fn check_misplaced_rows(
+    spec: &MoveSpec,
+    tables: &[ExpectedRows],
+) -> Result<Vec<Finding>, MoveError> {
+    let mut findings = Vec::new();
+    if tables.is_empty() {
+        return Ok(findings);
+    }
+    let mut source = Session::open(Side::Source, endpoint(spec, Side::Source), READING).await?;
+    for ExpectedRows { table, condition } in tables {
+        let sql = format!("SELECT 1 FROM {table} WHERE ({condition}) IS NOT TRUE LIMIT 1");
+        if !source.one("checking for misplaced rows", &sql).await?.rows.is_empty() {
+            findings.push(Finding::blocking(
+                "misplaced_rows",
+                format!("{table} on the source"),
+                "the table has rows that belong to another shard, and that would not move",
+                "once the job is cancelled, run `shardline inspect data repair`, and restore or delete the rows that it lists",
+            ));
+        }
+    }
+    Ok(findings)
+}
+
 fn full(table: &TableSpec, side: Side) -> String {
     format!("{} on the {side}", table.full_name())
 }

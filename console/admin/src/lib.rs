@@ -8,5 +8,6 @@ pub mod http;
 pub mod records;
 pub mod secret;
 pub mod server;
+pub mod server_defaults;
 pub mod terminal;
 pub mod time;

@@ -9,6 +9,7 @@ pub mod bucket;
 pub mod encryption;
 pub mod events;
 pub mod manifest;
+mod merge_tables;
 pub mod part;
 pub mod progress;
 pub mod store;

@@ -28,8 +28,11 @@ pub const CONSOLE_TOKEN: &str = "console.token";
 const ZONE: &str = "localtime";
 /// Exists if the servers were recovered from ones with `lower_case_table_names = 1`.
 pub const LOWER_CASE_NAMES: &str = "lower-case-names";
+/// The startup options that the servers were recovered with, one on each line.
+pub const RECOVERED_OPTIONS: &str = "recovered-options";
 /// The entries that Shardline may create in the directory; `purge` deletes these.
-const ENTRIES: [&str; 18] = [
+const ENTRIES: [&str; 19] = [
+    RECOVERED_OPTIONS,
     LOWER_CASE_NAMES,
     ZONE,
     CLAIM,
@@ -378,6 +381,18 @@ impl ClusterDir {
     /// The options that all its servers need, from their initialization on.
     pub fn fixed_options(&self) -> &'static [&'static str] {
         if self.path(LOWER_CASE_NAMES).exists() { &["--lower-case-table-names=1"] } else { &[] }
+    }
+
+    /// Reads [`RECOVERED_OPTIONS`]. The configuration's options override them.
+    pub fn recovered_options(&self) -> Result<Vec<String>, Failure> {
+        let path = self.path(RECOVERED_OPTIONS);
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                Ok(text.lines().filter(|it| it.starts_with("--")).map(Into::into).collect())
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(crate::LocalError::file("read", &path)(error).into()),
+        }
     }
 
     /// The files that may set the named server's time zone: its own, and else the cluster's.

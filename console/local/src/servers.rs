@@ -82,6 +82,7 @@ impl Servers {
             sockets: folder.socket_folder(state)?,
             running: BTreeMap::new(),
         };
+        servers.tuning.options.splice(..0, folder.recovered_options()?);
         servers.tuning.options.extend(folder.fixed_options().iter().map(|it| (*it).to_owned()));
         for server in state.servers() {
             servers.start_one(folder, &server);

@@ -5,22 +5,24 @@ use crate::catalog_copy::{sequences, table};
 use shardline_admin::{
     exit::{ExitReason, Failure},
     server::Server,
+    server_defaults,
 };
 use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
 use shardline_backup::archive::{lifted_constraints::block_tables, shard_load::Leftovers};
-use shardline_backup::server_dump::{environment::variables, zone_rules::ZoneRules};
+use shardline_backup::server_dump::environment::variables;
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
     Account, ServerBinaries,
-    directory::{ClusterDir, ClusterDirState, LOWER_CASE_NAMES},
+    directory::{ClusterDir, ClusterDirState, LOWER_CASE_NAMES, RECOVERED_OPTIONS},
 };
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::Catalog,
     id::{Incarnation, ShardId, TableId},
+    result_settings::{ChangedSetting, ResultSettings},
 };
 use shardline_rebalancer::state::{HAS_FLOWS, INVALIDATE_POSITIONS};
 use std::{
@@ -35,6 +37,8 @@ pub(super) struct RestoredState {
     catalog: Catalog,
     /// The settings that the servers have taken from the original's.
     options: BTreeSet<String>,
+    /// The warnings about their other variables.
+    variables: BTreeSet<String>,
     leftovers: Leftovers,
     /// The rules that keep clients from tables without their constraints or triggers.
     blocked: Vec<String>,
@@ -69,20 +73,22 @@ pub(super) fn check(
 /// A replay needs each original's system time zone. Afterwards all servers get their sessions' zone,
 /// which thereby also applies after a restart, and on new servers.
 fn write_startup_settings(past: &RecoveryPlan, folder: &ClusterDir) -> io::Result<()> {
-    let write = |path: &Path, rules: &ZoneRules| {
+    let write = |path: &Path, content: Vec<u8>| {
         fs::create_dir_all(path.parent().unwrap_or(path))?;
-        fs::write(path, rules.to_tzif()).and_then(|()| fs::File::open(path)?.sync_all())
+        fs::write(path, content).and_then(|()| fs::File::open(path)?.sync_all())
     };
     let all = past.startup_settings();
     if all.iter().any(|it| it.1.lower_case_names) {
         fs::File::create(folder.path(LOWER_CASE_NAMES))?.sync_all()?;
     }
+    let options = all.first().map(|it| it.1.defaults.startup_options()).unwrap_or_default();
+    write(&folder.path(RECOVERED_OPTIONS), options.join("\n").into_bytes())?;
     let shared = all.first().map(|it| &it.1.default).filter(|it| !it.is_local());
     for (shard, zones) in &all {
         let [own, of_cluster] = folder.zone_files(shard);
-        shared.map_or(Ok(()), |rules| write(&of_cluster, rules))?;
+        shared.map_or(Ok(()), |rules| write(&of_cluster, rules.to_tzif()))?;
         if shared.map_or_else(|| !zones.system.is_local(), |it| *it != zones.system) {
-            write(&own, &zones.system)?;
+            write(&own, zones.system.to_tzif())?;
         }
     }
     Ok(())
@@ -140,6 +146,12 @@ pub(super) async fn restore_servers(
         drop(fs::remove_file(&folder.zone_files(&shard.name)[0]));
     }
     let options = &server_options(&homes, &login).await? - &own;
+    let mut variables = BTreeSet::new();
+    for (name, original) in past.startup_settings() {
+        let Some(shard) = seed.shards.iter().find(|it| it.name == name) else { continue };
+        let mut server = Server::connect("restored", &shard.primary, &login).await?;
+        variables.extend(adopt_defaults(&mut server, &original.defaults).await?);
+    }
     let mut catalog = relocate_catalog(&past.catalog, &homes);
     // These name files and hosts of the original.
     let mut shared = SharedSettings::of(&catalog);
@@ -153,6 +165,7 @@ pub(super) async fn restore_servers(
     let mut restored = RestoredState {
         catalog,
         options,
+        variables,
         leftovers,
         blocked,
         lives: BTreeSet::new(),
@@ -169,6 +182,26 @@ pub(super) async fn restore_servers(
         }
     }
     Ok(restored)
+}
+
+/// Gives a loaded server its original's other variables. Returns a warning for each that it will lose
+/// in a restart, or does not have.
+async fn adopt_defaults(
+    server: &mut Server,
+    original: &ResultSettings,
+) -> Result<Vec<String>, Failure> {
+    let before = server_defaults::read(server).await?;
+    server_defaults::adopt(server, original).await?;
+    let after = server_defaults::read(server).await?;
+
+    let adopted = before.changes(&after).map(|it| format!("{}='{}'", it.name, it.new));
+    let adopted = Some(Vec::from_iter(adopted).join(", ")).filter(|it| !it.is_empty());
+    let adopted =
+        adopted.map(|it| format!("these variables of the original last until a restart: {it}"));
+    let lost = original.changes(&after).map(|ChangedSetting { name, old, new }| {
+        format!("results may differ: the original had {name}='{old}', and the servers have '{new}'")
+    });
+    Ok(lost.chain(adopted).collect())
 }
 
 /// The settings that an archive keeps, as command-line options.
@@ -212,6 +245,7 @@ impl RestoredState {
         });
         options
             .into_iter()
+            .chain(self.variables.iter().cloned())
             .chain(others)
             .chain(recomputed)
             .chain(self.blocked.iter().cloned())

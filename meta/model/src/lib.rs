@@ -48,6 +48,7 @@ pub mod rule;
 pub mod sample;
 pub mod schema;
 pub mod server_collation;
+pub mod server_errors;
 pub mod session_defaults;
 pub mod shadow;
 pub mod sql;

@@ -97,6 +97,17 @@ impl ResultSettings {
         Self(all)
     }
 
+    /// The command-line options that give a server the [`STATIC`] values. A stopword file is omitted,
+    /// since it belongs to its machine.
+    pub fn startup_options(&self) -> Vec<String> {
+        let option = |name: &str| {
+            let value = self.0.get(name)?;
+            let is_wanted = value.is_empty() == (name == "ft_stopword_file");
+            is_wanted.then(|| format!("--loose-{name}={value}"))
+        };
+        STATIC.into_iter().filter_map(option).collect()
+    }
+
     /// Returns the settings of both servers that `copy` changes. More time zones are no change.
     pub fn changes<'a>(&'a self, copy: &'a Self) -> impl Iterator<Item = ChangedSetting<'a>> {
         self.0.iter().filter_map(|(name, old)| {

@@ -1,16 +1,23 @@
 //! Builds the movers of a transfer from the catalog.
 
 use super::{Driver, pair::ShardPair};
-use crate::{FlowSettings, JobThrottle, MoveSpec, MovedRows, Mover, TableSpec};
+use crate::{
+    FlowSettings, JobThrottle, MoveSpec, MovedRows, Mover, TableSpec, preflight::ExpectedRows,
+};
 use shardline_model::{
-    catalog::{Catalog, Shard, Table},
+    catalog::{Catalog, ColocationGroup, Shard, Table},
     id::{GroupId, Incarnation, MoveId, ShardId},
     key::KeyType,
     moves::UnitMove,
     placement::Units,
+    predicate,
     reshard::{Reshard, RowOwner, RowRoute},
+    sql::quote_qualified,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Returns the pairs of shards that exchange rows; empty if no row changes shard.
 ///
@@ -75,7 +82,35 @@ impl PairBuilder<'_> {
             target: self.driver.endpoint(&target.primary),
         };
         let batches = self.catalog.transfers_of(first.job).count();
-        self.pair([source, target], spec, split_settings(&self.driver.settings, batches))
+        let settings = split_settings(&self.driver.settings, batches);
+        let mut pair = self.pair([source, target], spec, settings)?;
+        let expected = |table: &Arc<Table>| {
+            let group = table.group(self.catalog).filter(|it| units.contains_key(&it.id))?;
+            self.rows_before_drain(table, group, first.from)
+        };
+        pair.expected.extend(self.catalog.tables().filter_map(expected));
+        Ok(pair)
+    }
+
+    /// The rows of a table that `shard` may have, if the open moves leave it none.
+    fn rows_before_drain(
+        &self,
+        table: &Table,
+        group: &ColocationGroup,
+        shard: ShardId,
+    ) -> Option<ExpectedRows> {
+        let (mut before, mut after) = (group.placement.clone(), group.placement.clone());
+        for one in self.catalog.moves.values().filter(|it| it.group == group.id) {
+            after.assign(&one.units, &group.key_types, one.to).ok()?;
+            // Both sides have the rows until the move ends.
+            if one.from == shard || one.to == shard {
+                before.assign(&one.units, &group.key_types, shard).ok()?;
+            }
+        }
+        (!after.shards().contains(&shard)).then(|| ExpectedRows {
+            table: quote_qualified(&table.database, &table.name),
+            condition: predicate::sql(&before, &group.key_types, &table.key_column_names(), shard),
+        })
     }
 
     /// Builds the pairs that reshard a table, from each old owner to each other new owner.
@@ -88,7 +123,13 @@ impl PairBuilder<'_> {
         let all = one.pairs();
         let settings = split_settings(&self.driver.settings, all.len());
         let mut pairs = Vec::with_capacity(all.len());
+        let mut checked = BTreeSet::new();
         for (source, target) in all {
+            // Another pair may already have brought it rows.
+            let expected = checked.insert(source).then(|| ExpectedRows {
+                table: quote_qualified(&table.database, &table.name),
+                condition: format!("{} OR {}", from.sql(source), to.sql(source)),
+            });
             let crossing = RowRoute { from: from.clone(), to: to.clone(), source, target };
             let id = pair_name(one.id, source, target);
             let (source, target) = (self.shard(source)?, self.shard(target)?);
@@ -104,7 +145,9 @@ impl PairBuilder<'_> {
                 source: self.driver.endpoint(&source.primary),
                 target: self.driver.endpoint(&target.primary),
             };
-            pairs.push(self.pair([source, target], spec, settings.clone())?);
+            let mut pair = self.pair([source, target], spec, settings.clone())?;
+            pair.expected.extend(expected);
+            pairs.push(pair);
         }
         Ok(pairs)
     }

@@ -3,7 +3,7 @@
 use crate::{
     CutoverRecords, FlowState, MoveError, Mover, Side,
     fault::point,
-    preflight::Severity,
+    preflight::{ExpectedRows, Severity, check_misplaced_rows},
     state::Direction,
     workflow::{FlowView, LagRequirement, MoveView, Step},
 };
@@ -19,6 +19,8 @@ pub(super) struct ShardPair {
     pub(super) source: ShardId,
     pub(super) target: ShardId,
     pub(super) mover: Mover,
+    /// The tables in which the source must have no misplaced rows.
+    pub(super) expected: Vec<ExpectedRows>,
     /// The source and target primaries that the mover was created for.
     primaries: [ServerAddress; 2],
     checked: bool,
@@ -64,7 +66,18 @@ impl ShardPair {
         let primaries = [source.primary.clone(), target.primary.clone()];
         let (source, target) = (source.id, target.id);
         let (checked, verified, switches, close_since) = (false, false, None, None);
-        Self { source, target, mover, primaries, checked, verified, switches, close_since }
+        let expected = Vec::new();
+        Self {
+            source,
+            target,
+            mover,
+            expected,
+            primaries,
+            checked,
+            verified,
+            switches,
+            close_since,
+        }
     }
 
     /// Whether both shards still have the primaries that this pair was created for.
@@ -175,7 +188,10 @@ impl ShardPair {
             self.mover.forget().await?;
         }
         if !self.mover.is_prepared().await? {
-            let findings = self.mover.preflight().await?;
+            let mut findings = self.mover.preflight().await?;
+            if findings.iter().all(|it| it.severity != Severity::Blocking) {
+                findings = check_misplaced_rows(self.mover.spec(), &self.expected).await?;
+            }
             let blocking: Vec<String> = findings
                 .iter()
                 .filter(|finding| finding.severity == Severity::Blocking)

@@ -114,3 +114,29 @@ async fn merge_tables_are_overwritten_and_renamed_with_their_members() -> Result
     ensure!(sql::rows(&mut client, "SELECT id FROM x").await? == [["7"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_merge_table_apart_from_its_member_is_restored_with_a_note() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let setup = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE part (id INT) ENGINE=MyISAM SINGLE ON s1",
+        "CREATE TABLE whole (id INT) ENGINE=MERGE UNION=(part) SINGLE ON s1",
+        "CREATE TABLE next (id INT) ENGINE=MyISAM SINGLE ON s2",
+        "INSERT INTO next VALUES (7)",
+        "RENAME TABLE part TO old, next TO part",
+    ];
+    sql::run(&mut client, &setup).await?;
+    let backup = json(&cluster, &["backup", "create"]).await?;
+    let id = backup["id"].as_str().context("no id")?;
+
+    let overwrite = ["restore", "start", id, "--overwrite", "--yes"];
+    ensure!(ends_with(&cluster, 0, &overwrite).await?.contains("d.whole has no members"));
+    sql::run(&mut client, &["DROP DATABASE d"]).await?;
+    let restored = ends_with(&cluster, 0, &["restore", "start", id, "--yes"]).await?;
+    ensure!(restored.contains("d.whole has no members"), "{restored}");
+    ensure!(sql::rows(&mut client, "SELECT id FROM d.part").await? == [["7"]]);
+    Ok(())
+}

@@ -73,6 +73,62 @@ async fn recovery_keeps_variables_and_a_large_memory_table() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn recovery_keeps_full_text_settings_and_session_defaults() -> Result<()> {
+    let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    cluster.stop().await?;
+    let options = cluster.dir().join(shardline_local::directory::RECOVERED_OPTIONS);
+    std::fs::write(options, "--loose-innodb_ft_min_token_size=2")?;
+    cluster.restart(&[]).await?;
+    let table = |name: &str| {
+        [
+            format!("CREATE TABLE d.{name} (id INT PRIMARY KEY, v TEXT, FULLTEXT (v))"),
+            format!("INSERT INTO d.{name} VALUES (1, 'apple'), (2, 'about'), (4, 'ox')"),
+        ]
+    };
+    let mut client = cluster.connect().await?;
+    let words = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.words (value VARCHAR(30)) CHARSET=utf8mb4",
+        "INSERT INTO d.words VALUES ('apple')",
+    ];
+    sql::run(&mut client, &words).await?;
+    sql::run(&mut client, &table("earlier")).await?;
+    let globals = "SET GLOBAL innodb_ft_server_stopword_table = 'd/words', GLOBAL sql_notes = 0";
+    sql::run(&mut cluster.connect_shard("s1").await?, &[globals]).await?;
+    sql::run(&mut client, &table("dumped")).await?;
+    let archive = cluster.dir().join("backups/archive");
+    json(&cluster, &["backup", "archive", "set"]).await?;
+    wait_until_archived(&archive).await?;
+    sql::run(&mut client, &table("replayed")).await?;
+    wait_until_archived(&archive).await?;
+
+    let search = |name: &str| {
+        format!(
+            "(SELECT SUM(id) FROM d.{name} WHERE MATCH (v) AGAINST ('apple about ox' IN BOOLEAN MODE))"
+        )
+    };
+    let query = format!("SELECT {}", ["earlier", "dumped", "replayed"].map(search).join(", "));
+    let expected = [["5", "6", "6"]];
+    assert_eq!(sql::rows(&mut client, &query).await?, expected);
+    let mut recovered = UpCluster::start(&["--archive", &archive.to_string_lossy()], None).await?;
+    assert_eq!(sql::rows(&mut recovered.connect().await?, &query).await?, expected);
+    assert_eq!(
+        sql::value(&mut recovered.connect_shard("s1").await?, "SELECT @@sql_notes").await?,
+        "0"
+    );
+    let log = recovered.process().log_text();
+    assert!(
+        log.contains("until a restart: sql_notes='OFF'\n") && !log.contains("may differ"),
+        "{log}"
+    );
+
+    recovered.stop().await?;
+    recovered.restart(&[]).await?;
+    assert_eq!(sql::rows(&mut recovered.connect().await?, &query).await?, expected);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_serves_after_its_primary_has_lost_its_port() -> Result<()> {
     let mut cluster =
         UpCluster::start(&["--shards", "1", "--replicas", "2", "--compute", "0"], None).await?;

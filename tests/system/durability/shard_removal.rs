@@ -2,7 +2,7 @@
 
 use crate::operations::ends_with;
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
@@ -49,5 +49,39 @@ async fn a_shard_with_a_last_copy_is_not_removed() -> Result<()> {
     ends_with(&cluster, 0, &dry_run).await?;
     ends_with(&cluster, 0, &remove).await?;
     ensure!(sql::value(&mut client, "SELECT SUM(id) FROM d.t").await? == "21");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_and_a_reshard_stop_at_misplaced_rows() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let create = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) SHARD BY RANGE (id) \
+         (VALUES LESS THAN (10) ON s1, VALUES LESS THAN MAXVALUE ON s2)",
+        "INSERT INTO d.t VALUES (1), (11)",
+    ];
+    sql::run(&mut client, &create).await?;
+    let mut second = cluster.connect_shard("s2").await?;
+    sql::run(&mut second, &["INSERT INTO d.t VALUES (2)"]).await?;
+    let total = "SELECT SUM(id) FROM d.t";
+
+    let refused = sql::run(&mut client, &["ALTER TABLE d.t SINGLE ON s1"]).await;
+    ensure!(format!("{refused:?}").contains("misplaced_rows"), "{refused:?}");
+    wait::until("the reshard is cancelled", HANG, async || {
+        ensure!(cluster.catalog().await?.reshards.is_empty());
+        Ok(())
+    })
+    .await?;
+    let drain = ["shard", "drain", "s2", "--until", "finished", "--yes"];
+    ensure!(ends_with(&cluster, 1, &drain).await?.contains("misplaced_rows"));
+    ensure!(sql::value(&mut client, total).await? == "14");
+
+    sql::run(&mut second, &["DELETE FROM d.t WHERE id = 2"]).await?;
+    ends_with(&cluster, 0, &["rebalance", "resume", "4"]).await?;
+    ends_with(&cluster, 0, &["job", "wait", "4"]).await?;
+    ensure!(sql::value(&mut client, total).await? == "12");
+    ensure!(sql::value(&mut second, "SELECT COUNT(*) FROM d.t").await? == "0");
     Ok(())
 }

@@ -18,7 +18,7 @@ use super::{
 use crate::{logical::session::Session, server_dump::block_on};
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
-use shardline_model::{catalog::ServerAddress, id::ShardId};
+use shardline_model::{catalog::ServerAddress, id::ShardId, sql::quote_string};
 use shardline_mysql::{
     account::{Account, endpoint},
     connection::{Connection, Error},
@@ -78,6 +78,8 @@ impl ShardLoad {
         if environment.exists() {
             self.load(&environment, &[], omitted)?;
         }
+        // A dump gives each table the stopwords that it had. Later statements used the server's.
+        let stopword_table = self.replace_stopword_table("")?;
         let mut lifted = Vec::new();
         // A physical dump has already been unpacked.
         while form == DumpFormat::Statements
@@ -87,6 +89,8 @@ impl ShardLoad {
             self.lift_more(&mut lifted, error)?;
             discard_load(&self.address, &self.account)?;
         }
+        // If it is not among the dumped tables, `up` names the variable that differs.
+        drop(self.replace_stopword_table(&stopword_table));
 
         for mut range in route.stretches.iter().cloned() {
             while let Err(error) = self.replay(&range, omitted) {
@@ -113,6 +117,18 @@ impl ShardLoad {
             recomputed,
             lifted: pending.into_iter().collect(),
             omitted: std::mem::take(&mut omitted.reasons),
+        })
+    }
+
+    /// Sets the server's stopword table, or none for an empty name. Returns the previous name.
+    fn replace_stopword_table(&self, name: &str) -> Result<String, OperationError> {
+        const VARIABLE: &str = "@@global.innodb_ft_server_stopword_table";
+        let value = if name.is_empty() { "NULL".to_owned() } else { quote_string(name) };
+        block_on(async {
+            let mut server = Session::on_server(&self.address, &self.account).await?;
+            let previous = server.texts(&format!("SELECT IFNULL({VARIABLE}, '')")).await?;
+            server.run(&format!("SET {VARIABLE} = {value}")).await?;
+            Ok(previous.concat().concat())
         })
     }
 

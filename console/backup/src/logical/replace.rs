@@ -7,6 +7,7 @@ use super::{
     foreign_keys,
     losses::may_depend_on_session,
     manifest::{Manifest, TableEntry},
+    merge_tables,
     objects::stray_triggers,
     outside_keys,
     restore::SINGLE,
@@ -162,13 +163,12 @@ impl<'a> Replacement<'a> {
     async fn empty_broken_unions(&mut self) -> Result<(), OperationError> {
         let mut session = self.session().await?;
         for (staged, table) in self.staged.iter_mut().zip(&self.manifest.tables) {
-            let union = staged.definition().option("UNION").map(|it| it.span.clone());
             let probe =
                 format!("SELECT 1 FROM {} LIMIT 0", quote_qualified(&table.database, &table.name));
-            if let Some(union) = union
+            if let Some(emptied) = merge_tables::without_members(&staged.create)
                 && session.texts(&probe).await.is_err()
             {
-                staged.create.replace_range(union, "UNION=()");
+                staged.create = emptied;
             }
         }
         Ok(())
@@ -312,14 +312,7 @@ impl<'a> Replacement<'a> {
         displaced: &Displaced,
     ) -> Result<Vec<String>, OperationError> {
         let mut session = self.session().await?;
-        for table in &self.manifest.tables {
-            let Some(union) = table.definition().option("UNION").map(|it| it.span.clone()) else {
-                continue;
-            };
-            let name = quote_qualified(&table.database, &table.name);
-            session.run(&format!("USE {}", quote_identifier(&table.database))).await?;
-            session.alter(&format!("ALTER TABLE {name} {}", &table.create[union])).await?;
-        }
+        let members = merge_tables::set_members(&mut session, &self.manifest.tables).await?;
         // Again, for the writes that the exchange waited for.
         self.carry_counters(&mut session, displaced).await?;
         outside_keys::repoint_all(&mut session, self.target, &displaced.references).await?;
@@ -340,7 +333,7 @@ impl<'a> Replacement<'a> {
             }
         }
         let notes = self.add_constraints(&mut session, |_, it| it.is_foreign_key()).await?;
-        Ok([notes, self.lost_colocations(displaced)].concat())
+        Ok([members, notes, self.lost_colocations(displaced)].concat())
     }
 
     /// Returns a note for each table of another database that stays with an old table's placement.

@@ -16,7 +16,7 @@ use super::{
     load::{Loader, TableLoad},
     losses::losses,
     manifest::{Manifest, TableEntry},
-    orphans,
+    merge_tables, orphans,
     progress::Progress,
     replace::{self, Replacement},
     server_settings::stopword_notes,
@@ -29,6 +29,7 @@ use super::{
 use crate::{empty_geometry, engines::needs_ascending_ids};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
+use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::Catalog,
     reserved_names,
@@ -447,6 +448,15 @@ async fn create_table(
                 table.full_name()
             );
             return Err(OperationError { message, ..error });
+        }
+        Err(error)
+            if merge_tables::is_misplaced(&error)
+                && let Some(create) = merge_tables::without_members(create) =>
+        {
+            session.run(&create).await?;
+            // A staged table gets its members after the exchange.
+            let note = (!is_staged(&table.name)).then(|| merge_tables::lost_members(table));
+            return Ok(Vec::from_iter(note));
         }
         created => return created.map(|()| Vec::new()),
     }

@@ -8,8 +8,16 @@ use super::{
     zone_rules::ZoneRules,
 };
 use serde::{Deserialize, Serialize};
-use shardline_admin::error::OperationError;
-use shardline_model::{catalog::ServerAddress, result_settings};
+use serde_json::json;
+use shardline_admin::{
+    error::OperationError,
+    server::{Server, place},
+    server_defaults,
+};
+use shardline_model::{
+    catalog::ServerAddress,
+    result_settings::{self, ResultSettings},
+};
 use shardline_mysql::account::Account;
 
 const ZONE_TABLES: [&str; 5] = [
@@ -38,6 +46,9 @@ pub fn variables() -> Vec<&'static str> {
 /// Starts the first line of a script in format 1.
 const STARTUP_MARK: &str = "-- startup 1: ";
 
+/// Starts its second line, since format 2.
+const DEFAULTS_MARK: &str = "-- defaults 1: ";
+
 /// What a server's data and binlog depend on, and no statement can set for good.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct StartupSettings {
@@ -47,12 +58,19 @@ pub struct StartupSettings {
     pub default: ZoneRules,
     /// Whether `lower_case_table_names` is 1.
     pub lower_case_names: bool,
+    /// Its [`server_defaults`]; empty in format 1.
+    #[serde(skip)]
+    pub defaults: ResultSettings,
 }
 
 impl StartupSettings {
     /// Reads them from a script. Those of earlier releases have none.
     pub(crate) fn of_script(script: impl std::io::BufRead) -> Option<Self> {
-        serde_json::from_str(script.lines().next()?.ok()?.strip_prefix(STARTUP_MARK)?).ok()
+        let mut lines = script.lines().map_while(Result::ok);
+        let settings = serde_json::from_str(lines.next()?.strip_prefix(STARTUP_MARK)?).ok()?;
+        let defaults =
+            lines.next().and_then(|it| serde_json::from_str(it.strip_prefix(DEFAULTS_MARK)?).ok());
+        Some(Self { defaults: defaults.unwrap_or_default(), ..settings })
     }
 }
 
@@ -109,13 +127,16 @@ pub(crate) fn write_script(
 ) -> Result<(), OperationError> {
     super::block_on(async {
         let mut source = Source::open(address, account).await?;
+        let mut server = Server::connect(&place(address), address, account).await?;
         let settings = StartupSettings {
             lower_case_names: texts::<1>(&source.row("SELECT @@lower_case_table_names").await?)
                 == ["1"],
             system: ZoneRules::read(&mut source, "'SYSTEM'").await?,
             default: ZoneRules::read(&mut source, "@@global.time_zone").await?,
+            defaults: server_defaults::read(&mut server).await?,
         };
-        writeln!(out, "{STARTUP_MARK}{}", serde_json::json!(settings))
+        let [startup, defaults] = [json!(settings), json!(settings.defaults)];
+        writeln!(out, "{STARTUP_MARK}{startup}\n{DEFAULTS_MARK}{defaults}")
             .map_err(|it| source.failed(it))?;
 
         let sink = &mut Script(out);
@@ -151,5 +172,16 @@ mod tests {
         };
         assert_eq!(offsets(zones.system), [3_600, 3_600, 7_200]);
         assert_eq!(offsets(zones.default), [-12_600; 3]);
+        assert_eq!(zones.defaults, ResultSettings::default());
+    }
+
+    #[test]
+    fn format_2_gives_the_startup_options() {
+        let script = &include_bytes!("environment-2.sql")[..];
+        let defaults = StartupSettings::of_script(script).expect("settings").defaults;
+        assert_eq!(
+            defaults.startup_options(),
+            ["--loose-ft_min_word_len=2", "--loose-innodb_ft_server_stopword_table=d/words"]
+        );
     }
 }

@@ -12,7 +12,7 @@ use shardline_codec::stopwords::Stopwords;
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::Catalog,
-    sql::{quote_identifier, quote_qualified},
+    sql::{quote_identifier, quote_qualified, quote_string},
 };
 use shardline_syntax::ddl::REMOTE_ENGINES;
 use shardline_syntax::ddl::ShownTable;
@@ -51,6 +51,17 @@ pub(super) enum Rows {
 
 fn defer_indexes(table: &TableSchema) -> (String, Vec<String>) {
     ShownTable::parse(&table.create).defer_fulltext_indexes(&table.qualified())
+}
+
+/// Whether a table has InnoDB's name `path`, and the form that a list of stopwords needs.
+fn is_stopword_table(table: &TableSchema, path: &str) -> bool {
+    if path.split_once('/') != Some((&table.database, &table.name)) {
+        return false;
+    }
+    let shown = ShownTable::parse(&table.create);
+    let first = shown.columns().next();
+    shown.has_engine("InnoDB")
+        && first.is_some_and(|it| it.name == "value" && it.type_name == "varchar")
 }
 
 fn with_required_mode(create: String, family: Family) -> Vec<String> {
@@ -136,8 +147,8 @@ impl Schema {
             Family::Mysql => mismatched_keys::find(&tables),
         };
         let mut statements = self.databases.clone();
-        for Table { schema: table, stopwords, .. } in ordered {
-            let mut create = without_inherited_collations(&defer_indexes(table).0);
+        for dumped @ Table { schema: table, stopwords, .. } in ordered {
+            let mut create = without_inherited_collations(&self.split_indexes(dumped).0);
             for key in deferred.iter().filter(|key| std::ptr::eq(key.child, table)) {
                 let shown = ShownTable::parse(&create);
                 create = shown.without(|it| shown.line(it) == key.line);
@@ -157,9 +168,21 @@ impl Schema {
 
     /// The statements that add the indexes which must follow the rows.
     pub(super) fn add_indexes(&self) -> Vec<String> {
-        let add =
-            |it: &Table| Stopwords::around(it.stopwords.as_ref(), defer_indexes(&it.schema).1);
+        let add = |it: &Table| Stopwords::around(it.stopwords.as_ref(), self.split_indexes(it).1);
         self.tables.iter().flat_map(add).collect()
+    }
+
+    /// Returns a table's definition, and the statements for the indexes that must follow the rows: its own,
+    /// or those of its stopword table.
+    fn split_indexes(&self, table: &Table) -> (String, Vec<String>) {
+        let list = table.stopwords.as_ref().map(|it| it.table.as_str()).unwrap_or_default();
+        if list.is_empty() || !self.tables.iter().any(|it| is_stopword_table(&it.schema, list)) {
+            return defer_indexes(&table.schema);
+        }
+        let shown = ShownTable::parse(&table.schema.create);
+        let (create, indexes) = shown.split_fulltext_indexes(&table.schema.qualified());
+        let set = |value: &str| vec![format!("SET innodb_ft_user_stopword_table = {value}")];
+        (create, [set(&quote_string(list)), indexes, set("DEFAULT")].concat())
     }
 
     /// Orders each table before those that it references, as far as cycles allow. MariaDB keeps a

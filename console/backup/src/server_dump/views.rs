@@ -2,15 +2,12 @@
 //! table, column or function, so a dump has a placeholder for it, and later binlog events apply.
 
 use super::source::Source;
-use crate::logical::{
-    manifest::DefinitionEntry,
-    objects::{self, unprintable::TRANSIENT},
-    session::Session,
-};
+use crate::logical::{manifest::DefinitionEntry, objects, session::Session};
 use data_encoding::HEXLOWER;
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
+    server_errors::is_transient,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
 use shardline_mysql::{account::Account, connection::Error};
@@ -27,7 +24,7 @@ pub(super) async fn is_valid(
     let name = quote_qualified(&view.database, &view.name);
     match source.connection.one(&format!("SHOW FIELDS FROM {name}")).await {
         Ok(_) => Ok(true),
-        Err(Error::Refused(error)) if !TRANSIENT.contains(&error.code) => Ok(false),
+        Err(Error::Refused(error)) if !is_transient(error.code) => Ok(false),
         Err(error) => Err(source.failed(error)),
     }
 }

@@ -104,13 +104,14 @@ impl Topology {
             new_settings::adopt(&mut target, &mut from).await?;
             // A session keeps the values that it began with.
             target = self.control.server(&request.name, &primary).await?;
-        } else {
-            new_settings::refuse_other_zone(&mut target, &mut from).await?;
         }
+        new_settings::refuse_other_zone(&mut target, &mut from).await?;
         new_settings::refuse_differing(&catalog, &mut target, &mut from).await?;
         for replica in &replicas {
             // A replica may start later; the inspection compares it then.
             let Ok(mut replica) = self.control.server(&request.name, replica).await else {
+                let replica = shardline_admin::server::place(replica);
+                tracing::warn!(replica, "cannot compare the settings of an unreachable replica");
                 continue;
             };
             new_settings::refuse_other_zone(&mut replica, &mut from).await?;

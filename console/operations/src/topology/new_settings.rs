@@ -2,56 +2,20 @@
 //! results of views, triggers and queries for the rows that it then serves.
 
 use crate::counters::Definitions;
-use shardline_admin::{error::OperationError, server::Server};
+use shardline_admin::{error::OperationError, server::Server, server_defaults};
 use shardline_codec::{
     built_in_functions::hidden,
     default_collations::{ChangedDefault, DefaultCollations},
 };
 use shardline_model::{
     catalog::Catalog,
-    result_settings::{ChangedSetting, DYNAMIC, ResultSettings},
-    sql::quote_standard_string,
+    result_settings::{ChangedSetting, ResultSettings},
 };
-
-/// The session variables whose global values belong to one server or to its role, as do those of the binlog.
-const NOT_ADOPTED: [&str; 10] = [
-    "character_set_database",
-    "collation_database",
-    "gtid_domain_id",
-    "gtid_owned",
-    "innodb_strict_mode",
-    // The accounts that proxies create would not be able to log in.
-    "old_passwords",
-    "server_id",
-    "sql_slave_skip_counter",
-    "transaction_read_only",
-    "tx_read_only",
-];
-const MARIADB_SESSION_VARIABLES: &str = "SELECT LOWER(variable_name) FROM information_schema.system_variables WHERE variable_scope = 'SESSION'";
-const MYSQL_SESSION_VARIABLES: &str = "SELECT variable_name FROM performance_schema.variables_by_thread \
-     WHERE thread_id = PS_CURRENT_THREAD_ID()";
 
 /// Gives a server that the cluster has just started the sessions' defaults of the `existing` one. Both
 /// have the same options, but `SET GLOBAL` or a recovery may have changed some.
 pub(super) async fn adopt(new: &mut Server, existing: &mut Server) -> Result<(), OperationError> {
-    let is_mariadb = new.texts("SELECT VERSION()").await?.concat().concat().contains("MariaDB");
-    let list = if is_mariadb { MARIADB_SESSION_VARIABLES } else { MYSQL_SESSION_VARIABLES };
-    let mut names = new.texts(list).await?.concat();
-    names.extend(DYNAMIC.map(str::to_owned));
-    names.retain(|it| !NOT_ADOPTED.contains(&it.as_str()) && !it.starts_with("binlog_"));
-
-    let own = ResultSettings::of_rows(new.texts("SHOW GLOBAL VARIABLES").await?);
-    let expected = ResultSettings::of_rows(existing.texts("SHOW GLOBAL VARIABLES").await?);
-    let changes = expected.changes(&own).filter(|it| names.iter().any(|name| name == it.name));
-    for ChangedSetting { name, old, .. } in Vec::from_iter(changes) {
-        let is_number = old.parse::<f64>().is_ok();
-        let value = if is_number { old.to_owned() } else { quote_standard_string(old) };
-        // Callers compare those that affect results afterwards.
-        if let Err(error) = new.run(&format!("SET GLOBAL {name} = {value}")).await {
-            tracing::warn!(name, %error, "cannot give the new server the others' value");
-        }
-    }
-    Ok(())
+    server_defaults::adopt(new, &server_defaults::read(existing).await?).await
 }
 
 /// Refuses a server on which the same statements would give other results than on the `existing` one.

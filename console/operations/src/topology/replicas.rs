@@ -227,19 +227,20 @@ impl Topology {
         shard: &Shard,
         address: &ServerAddress,
     ) -> Result<(), OperationError> {
-        let adopt = || async {
-            let mut primary = self.control.server(&shard.name, &shard.primary).await?;
-            let mut replica = self.control.server(&shard.name, address).await?;
-            new_settings::adopt(&mut replica, &mut primary).await?;
-            new_settings::refuse_other_variables(&mut replica, &mut primary).await
-        };
-        adopt().await?;
-        self.join_replica(&shard.name, address).await?;
-        // A clone restarts the server, and only now does it have the named time zones.
-        if let Err(error) = adopt().await {
-            tracing::warn!(%error, "cannot give the new replica its primary's variables");
-        }
-        Ok(())
+        self.adopt_settings(shard, address).await?;
+        self.join_replica(&shard.name, address).await
+    }
+
+    /// Gives a local server its primary's global variables, and fails if results could still differ.
+    async fn adopt_settings(
+        &self,
+        shard: &Shard,
+        address: &ServerAddress,
+    ) -> Result<(), OperationError> {
+        let mut primary = self.control.server(&shard.name, &shard.primary).await?;
+        let mut replica = self.control.server(&shard.name, address).await?;
+        new_settings::adopt(&mut replica, &mut primary).await?;
+        new_settings::refuse_other_variables(&mut replica, &mut primary).await
     }
 
     /// Joins a replica. A concurrent primary change drops all connections and is reported as such.
@@ -334,6 +335,10 @@ impl Topology {
                 return Err(OperationError::timed_out("replica", "the replica did not catch up"));
             }
             tokio::time::sleep(PAUSE).await;
+        }
+        // A clone restarts the server, and only now does it have the named time zones.
+        if self.local.get().is_some_and(|it| it.runs(address)) {
+            self.adopt_settings(shard, address).await?;
         }
         if is_first {
             self.claim(shard, &shard.primary).await?.lead().await?;

@@ -116,6 +116,11 @@ impl<'a> ShownTable<'a> {
         if self.columns().all(|it| it.name != "FTS_DOC_ID") {
             return (self.text.to_owned(), Vec::new());
         }
+        self.split_fulltext_indexes(table)
+    }
+
+    /// Returns the text without full-text indexes, and the statements that add them to `table`.
+    pub fn split_fulltext_indexes(&self, table: &str) -> (String, Vec<String>) {
         let add = |line| format!("ALTER TABLE {table} ADD {line}{}", self.kept_defaults());
         (self.without(is_fulltext), self.lines(is_fulltext).into_iter().map(add).collect())
     }

@@ -6,11 +6,10 @@ use crate::logical::{
     session::Session,
 };
 use shardline_admin::error::OperationError;
-use shardline_model::{account::AccountName, catalog::Catalog, sql::quote_qualified};
+use shardline_model::{
+    account::AccountName, catalog::Catalog, server_errors::is_transient, sql::quote_qualified,
+};
 use shardline_router::{expand::with_plain_strings, lexer::SqlMode, utf8_literal};
-
-/// Errors that say nothing about a view: a lock wait timeout, a deadlock, and a kill.
-pub(crate) const TRANSIENT: [u16; 3] = [1205, 1213, 1317];
 
 /// Builds the definition of a view for which `SHOW CREATE VIEW` has failed with `error`.
 pub(super) async fn rebuild(
@@ -19,7 +18,7 @@ pub(super) async fn rebuild(
     (database, name): (&str, &str),
     error: OperationError,
 ) -> Result<DefinitionEntry, OperationError> {
-    if error.server_number().is_none_or(|it| TRANSIENT.contains(&it)) {
+    if error.server_number().is_none_or(is_transient) {
         return Err(error);
     }
     // MySQL does not show the algorithm. These two keep what statements can do with the view.

@@ -24,16 +24,13 @@ use shardline_model::{
     change::Change,
     id::ShardId,
     schema::ApplyDetection,
+    server_errors::is_transient,
     swap::{Attachments, INTERNAL_DATABASE, SwapStep},
 };
 use shardline_router::{plan::TableName, utf8_literal};
 use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::ControlError;
 use std::sync::Arc;
-
-/// Errors that say nothing about the table: too many connections, a shutdown, a lock wait timeout,
-/// a deadlock, kills and time limits.
-pub(super) const TRANSIENT: [u16; 8] = [1040, 1053, 1205, 1213, 1317, 1927, 1969, 3024];
 
 /// The number of a note that no server gives.
 const UNKNOWN_ERROR: u16 = 1105;
@@ -76,7 +73,7 @@ pub(super) async fn keep_rows(
     // A table that is damaged, or missing on a shard, must still be dropped.
     match has_rows(&exec.shared, table, wanted).await {
         Ok(true) => {}
-        Err(error) if !error.is_from_server() || TRANSIENT.contains(&error.number) => {
+        Err(error) if !error.is_from_server() || is_transient(error.number) => {
             return Err(error.into());
         }
         Ok(false) | Err(_) => return Ok(()),
@@ -91,7 +88,7 @@ pub(super) async fn keep_rows(
         })
     };
     let mut stored = match read.await {
-        Err(ControlError::Refused(error)) if !TRANSIENT.contains(&error.code) => return Ok(()),
+        Err(ControlError::Refused(error)) if !is_transient(error.code) => return Ok(()),
         read => read.map_err(|error| unreachable(catalog, shard, &error))?,
     };
     if !wanted.changes.iter().any(|it| matches!(it, Change::DropTable { .. })) {

@@ -5,7 +5,6 @@ use super::{
     change::{self, SchemaChangeSpec, object},
     check_database, dry_run,
     prepare::{self, PreparedDdl},
-    recycle::TRANSIENT,
 };
 use crate::{
     cluster::{
@@ -22,6 +21,7 @@ use shardline_model::{
     change::Change,
     definer::Definer,
     schema::ApplyDetection,
+    server_errors::is_transient,
     table_definition::{TableDefinition, TableSharding},
     version::ClusterVersion,
 };
@@ -177,9 +177,7 @@ async fn restore_sql(
     let shown = match session.exec.query_shard(shard, &show).await {
         Ok(shown) => texts(shown).concat(),
         // A view that the server lacks or cannot open must still be dropped or replaced.
-        Err(Failure::Sql(error))
-            if error.is_from_server() && !TRANSIENT.contains(&error.number) =>
-        {
+        Err(Failure::Sql(error)) if error.is_from_server() && !is_transient(error.number) => {
             Vec::new()
         }
         Err(failure) => return Err(failure),
