@@ -79,6 +79,11 @@ pub async fn preflight(spec: &MoveSpec) -> Result<Vec<Finding>, MoveError> {
             .extend(facts.check_logged(side, spec.tables.iter().map(|it| it.database.as_str())));
     }
     findings.extend(server::pair(&facts, &target_facts));
+    let read_only = server::check_read_only(&mut source, spec).await?;
+    if !read_only.is_empty() {
+        // The other checks would fail for that reason.
+        return Ok(read_only);
+    }
     for (session, side) in [(&mut source, Side::Source), (&mut target, Side::Target)] {
         findings.extend(server::check_privileges(session, side, spec).await?);
     }

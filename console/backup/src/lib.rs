@@ -5,5 +5,6 @@ mod empty_geometry;
 mod engines;
 mod error_log;
 pub mod logical;
+pub mod read_only;
 pub mod sandbox;
 pub mod server_dump;

@@ -76,6 +76,9 @@ pub async fn dump(
     for sql in &schema.programs {
         sink.execute(sql).await?;
     }
+    for sql in &schema.read_only {
+        sink.execute(sql.as_bytes()).await?;
+    }
     Ok(position)
 }
 

@@ -115,6 +115,10 @@ async fn drain(arguments: &ShardDrainArguments) -> Result<(), Failure> {
     if arguments.consent.dry_run {
         let request = PlanRequest { drain: Some(name.clone()), ..PlanRequest::default() };
         let plan: RebalancePlan = api.post("/api/v1/rebalances:plan", &request).await?;
+        let shard: ShardView = api.get(&format!("/api/v1/shards/{name}")).await?;
+        if !shard.single_tables.is_empty() {
+            eprintln!("these single tables would move too: {}", shard.single_tables.join(", "));
+        }
         return show::plan(&plan, arguments.api.output);
     }
     confirm::ask(&format!("move all data off shard {name}"), name, arguments.consent)?;

@@ -11,6 +11,7 @@ use shardline_backup::archive::restore::{
     RecoveryPlan, RestoreTarget, read_incarnations, relocate_catalog,
 };
 use shardline_backup::archive::{lifted_constraints::block_tables, shard_load::Leftovers};
+use shardline_backup::logical::losses::history_partitions_note;
 use shardline_backup::server_dump::environment::variables;
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
@@ -248,6 +249,7 @@ impl RestoredState {
             .chain(self.variables.iter().cloned())
             .chain(others)
             .chain(recomputed)
+            .chain(self.leftovers.repartitioned.iter().map(|it| history_partitions_note(it)))
             .chain(self.blocked.iter().cloned())
             .chain(lifted)
             .collect()

@@ -52,12 +52,23 @@ pub fn sharding_from_clause(
     Ok(TableSharding::Sharded { columns: columns.clone(), function, colocate })
 }
 
-/// Refuses a shard key that has ON UPDATE in `text`, the table's SHOW CREATE TABLE.
+/// Refuses a shard key that does not suit `text`, the table's SHOW CREATE TABLE.
 ///
 /// # Errors
-/// A column of `key` has ON UPDATE in the table's definition `text`.
+/// A column of `key` has ON UPDATE, or is missing from a key WITHOUT OVERLAPS.
 pub fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
     let table = ShownTable::parse(text);
+    let names = Vec::from_iter(key.iter().map(AsRef::as_ref));
+    let is_period = |name: &str| !name.is_empty() && table.column_line(name).is_none();
+    let mut global_keys = table.keys().into_iter().filter(|it| it.is_unique && !it.covers(&names));
+    if text.contains(" WITHOUT OVERLAPS)")
+        && !names.is_empty()
+        && let Some(found) = global_keys.find(|key| key.parts.iter().any(|it| is_period(&it.0)))
+    {
+        let reason = format!("key '{}' is WITHOUT OVERLAPS, and lacks the shard key", found.name);
+        return Err(SqlError::not_supported(reason, "shard the table by a column of that key"));
+    }
+
     let changes = |name: &&str| {
         table.columns().any(|it| it.name == *name && it.has(&AttributeKind::OnUpdate))
     };

@@ -11,7 +11,7 @@ use crate::{
     query::{Row, bytes, text},
 };
 use data_encoding::HEXLOWER;
-use defaults::{evaluate, unrounded_default};
+use defaults::{evaluate, have_defaults, unrounded_default};
 use shardline_binlog::{literal, undo::Generated};
 use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_syntax::ddl::{Column, ShownTable};
@@ -173,9 +173,33 @@ impl<Q: Query> Reader<'_, Q> {
             columns.push(column);
         }
         self.add_reference_systems(&mut shown).await?;
+        self.mark_dropped_defaults(&mut shown, &columns).await?;
         let create = self.text(&shown)?;
         let (database, name) = (self.database.to_owned(), self.name.to_owned());
         Ok(TableSchema { database, name, create, columns })
+    }
+
+    /// Adds [`ShownTable::NO_DEFAULT`]. MySQL prints no `DEFAULT NULL` for such a column, nor for any TEXT or BLOB.
+    async fn mark_dropped_defaults(
+        &mut self,
+        shown: &mut PrintedTable,
+        columns: &[ColumnSchema],
+    ) -> Result<(), Q::Error> {
+        let is_suspect = |(parts, column): &(&Column, &ColumnSchema)| {
+            column.is_nullable && column.generated == Generated::No && !parts.has_default()
+        };
+        let suspects = shown.columns.iter().zip(columns).filter(is_suspect);
+        let suspects = Vec::from_iter(suspects.map(|it| it.0));
+        if suspects.is_empty() || have_defaults(self.server, &self.table, &suspects).await? {
+            return Ok(());
+        }
+        for column in suspects {
+            if !have_defaults(self.server, &self.table, &[column]).await? {
+                let end = column.name_end;
+                shown.edits.push((end..end, ShownTable::NO_DEFAULT.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// MariaDB does not print the `REF_SYSTEM_ID` of a spatial column.

@@ -18,3 +18,7 @@ pub use shardline_binlog::{
 pub use shardline_value::{
     ColumnCodec, SESSION, is_ascii, is_utf8, push_hex, push_json, push_quoted, set_equals,
 };
+
+/// Selects the names of the databases with MySQL's `READ ONLY` option. Other servers return no row.
+pub const READ_ONLY_DATABASES: &str = "SELECT '' FROM DUAL WHERE 0 /*!80022 UNION ALL SELECT schema_name \
+     FROM information_schema.schemata_extensions WHERE options LIKE '%READ ONLY=1%' */";

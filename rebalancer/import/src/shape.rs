@@ -48,8 +48,8 @@ pub(crate) struct Shape {
     pub(crate) leaf_cascades: Option<Vec<LeafCascade>>,
     /// The columns whose changes do.
     pub(crate) cascading: Vec<usize>,
-    /// Whether it is written outside of transactions. After a write of an Aria table, a shard rejects the
-    /// savepoint that a cross-shard statement needs.
+    /// Whether it is written outside of transactions. After a write of an Aria table, a server rejects
+    /// savepoints, and MySQL's GTIDs allow no transaction with both kinds of tables.
     pub(crate) autocommits: bool,
 }
 

@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_binlog::Family;
 use shardline_codec::{
-    ReadError,
+    READ_ONLY_DATABASES, ReadError,
     default_collations::DefaultCollations,
     definition::{TableSchema, read_table},
     generated::depends_on_time_zone,
@@ -48,6 +48,8 @@ impl Listed {
         matches!(&*self.table_type, "BASE TABLE" | "SYSTEM VERSIONED")
     }
 }
+
+const NONTRANSACTIONAL: [&str; 5] = ["ARCHIVE", "Aria", "CSV", "MEMORY", "MyISAM"];
 
 impl Server {
     /// Lists the tables, views and sequences of a database, or the one named `only`.
@@ -125,6 +127,24 @@ impl Server {
         ShownTable::parse(shown).with_replaced(|it| exact.line_of(it).map(str::to_owned))
     }
 
+    /// Describes one of `databases` that is read-only, with the way out. Its copy could not follow it.
+    pub(crate) async fn read_only_problem(
+        &mut self,
+        databases: &[String],
+    ) -> Result<Option<[String; 2]>> {
+        let mut direct = self.open_direct().await?;
+        let rows = direct.one(READ_ONLY_DATABASES).await.map_err(|it| self.failed(it))?.rows;
+        direct.quit();
+        let mut names = rows.iter().filter_map(|row| shardline_mysql::connection::text(row, 0));
+        Ok(names.find(|name| databases.contains(name)).map(|name| {
+            let quoted = quote_identifier(&name);
+            [
+                format!("database {name} is read-only, and its copy would not be"),
+                format!("run ALTER DATABASE {quoted} READ ONLY = 0, and set it again afterwards"),
+            ]
+        }))
+    }
+
     pub(crate) async fn definition(&mut self, name: &Name) -> Result<Option<Definition>> {
         let columns = self.rows(&information_schema::columns_sql(&name.0, &name.1)).await?;
         let keys = self.rows(&information_schema::unique_keys_sql(&name.0, &name.1)).await?;
@@ -149,7 +169,11 @@ impl Server {
             if !shown.has_own_rows() {
                 return Err(blocked(format!("{}; drop it", ShapeError::NoOwnRows)));
             }
-            shape.autocommits = self.side == Side::Cluster && !shown.has_engine("InnoDB");
+            shape.autocommits = match self.side {
+                Side::Cluster => !shown.has_engine("InnoDB"),
+                // The import marks its own writes to other engines with a savepoint.
+                Side::Source => NONTRANSACTIONAL.iter().any(|it| shown.has_engine(it)),
+            };
         }
         Ok(shape)
     }
@@ -260,7 +284,9 @@ pub(crate) async fn define_table(
     target.use_database(&name.0).await?;
     let stopwords = origin.stopwords(name, &create).await?;
     let mut created = Ok(());
-    for sql in Stopwords::around(stopwords.as_ref(), vec![dialect.adapt(&create, "")]) {
+    let defaults = ShownTable::parse(&create).drop_defaults(&name.quoted());
+    let create = Stopwords::around(stopwords.as_ref(), vec![dialect.adapt(&create, "")]);
+    for sql in create.into_iter().chain(defaults) {
         created = created.and(target.run(sql).await);
     }
     created.map(|()| true).map_err(|error| error.during(format!("create table {name}")))

@@ -23,8 +23,8 @@ use shardline_replicate::{
     key::{Key, readable},
     verify::{
         DifferenceKind, Replication, Verifier, differing_collation, differing_column,
-        differing_expression, differing_members, has_same_default_collation, has_same_foreign_keys,
-        missing_constraint,
+        differing_dropped_default, differing_expression, differing_members,
+        has_same_default_collation, has_same_foreign_keys, missing_constraint,
         programs::{self, Programs},
         virtual_index::{REMEDY, find_local_index},
     },
@@ -77,6 +77,10 @@ impl Link {
     ) -> Result<()> {
         if force {
             return Ok(());
+        }
+        if let Some(reason) = self.origin.read_only_problem(&tracker.job.settings.databases).await?
+        {
+            return Err(ImportError::Blocked(reason.join("; ")));
         }
         // A statement that raises suspicion must not be found only during the verification.
         self.catch_up(tracker).await?;
@@ -310,6 +314,7 @@ impl Link {
             differing_expression(wanted, found, has_same_version).is_some()
                 || (is_to_cluster
                     && (lacks_index(wanted, found) || storage(wanted) != storage(found)))
+                || differing_dropped_default(wanted, found).is_some()
                 || (has_same_version && !has_same_default_collation(wanted, found))
         };
         Ok(match (wanted, self.target.visible_schema(name).await?) {

@@ -9,8 +9,9 @@ mod row_hash;
 pub mod virtual_index;
 
 pub use definition::{
-    differing_collation, differing_column, differing_element, differing_members, differing_type,
-    has_same_default_collation, has_same_foreign_keys, missing_constraint,
+    differing_collation, differing_column, differing_dropped_default, differing_element,
+    differing_members, differing_type, has_same_default_collation, has_same_foreign_keys,
+    missing_constraint,
 };
 pub use expression::{differing_column_expression, differing_expression};
 pub use row_hash::row_hash;

@@ -4,11 +4,12 @@ use super::Finding;
 use crate::{
     error::{MoveError, Side},
     session::Session,
-    spec::MoveSpec,
+    spec::{MoveSpec, MovedRows, TableSpec},
     state,
     table::Table,
 };
 use shardline_binlog::{Family, literal};
+use shardline_codec::READ_ONLY_DATABASES;
 use shardline_model::swap::INTERNAL_DATABASE;
 use shardline_mysql::{binlog_filter::is_logged, connection::text, version::status_statement};
 use std::{collections::BTreeMap, sync::Arc};
@@ -209,6 +210,24 @@ pub(super) fn pair(source: &ServerFacts, target: &ServerFacts) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// Checks that the source will be able to delete the moved rows.
+pub(super) async fn check_read_only(
+    source: &mut Session,
+    spec: &MoveSpec,
+) -> Result<Vec<Finding>, MoveError> {
+    let rows = source.one("listing read-only databases", READ_ONLY_DATABASES).await?.rows;
+    let names = rows.iter().filter_map(|row| text(row, 0));
+    // A new shard gets a copy of all rows, and the option afterwards.
+    let is_moved = |it: &TableSpec, name: &str| it.database == name && it.units != MovedRows::All;
+    let finding = |name: String| {
+        let quoted = literal::quote_identifier(&name);
+        let advice =
+            format!("run ALTER DATABASE {quoted} READ ONLY = 0 until the job has finished");
+        Finding::blocking("read_only_database", name, "the database is read-only", advice)
+    };
+    Ok(names.filter(|name| spec.tables.iter().any(|it| is_moved(it, name))).map(finding).collect())
 }
 
 /// Checks the account's privileges by running statements that need them.

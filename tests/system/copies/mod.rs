@@ -27,6 +27,7 @@ mod server_settings;
 mod statements;
 mod stopwords;
 mod typed_values;
+mod unprinted_attributes;
 mod unprinted_definitions;
 mod virtual_indexes;
 mod wide_keys;

@@ -31,6 +31,45 @@ mod slow {
         import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
         let (mut old, mut new) = (source.server.connect().await?, cluster.connect().await?);
         ensure!(compare(&mut old, &mut new, "shop").await? == 60);
+
+        sql::run(&mut new, &["DELETE FROM shop.a WHERE id < 10"]).await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+        ensure!(sql::value(&mut old, "SELECT COUNT(*) FROM shop.a").await? == "15");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_import_keeps_dropped_defaults_and_rolls_back_nontransactional_tables() -> Result<()>
+    {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.m (id INT PRIMARY KEY) ENGINE=MyISAM",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT DEFAULT 5, b TEXT)",
+            "ALTER TABLE shop.t ALTER a DROP DEFAULT, ALTER b DROP DEFAULT",
+            "INSERT INTO shop.m VALUES (1), (2)",
+            "INSERT INTO shop.t VALUES (1, 1, 1)",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let cutover = "cutover 1 --old-server unchanged --yes";
+        let is_mysql = shardline_tests::server::is_mysql();
+        if is_mysql {
+            source.run(&["ALTER DATABASE shop READ ONLY = 1"]).await?;
+            ensure!(import.ends_with(1, cutover).await?.contains("READ ONLY = 0"));
+            source.run(&["ALTER DATABASE shop READ ONLY = 0"]).await?;
+        }
+        import.ends_with(0, cutover).await?;
+
+        let (mut old, mut new) = (source.server.connect().await?, cluster.connect().await?);
+        for column in ["a", "b"] {
+            let replace = [format!("REPLACE INTO shop.t (id, {column}) VALUES (1, 1)")];
+            assert_eq!(sql::run(&mut new, &replace).await.is_err(), is_mysql);
+        }
+        let shift = ["UPDATE shop.t SET id = id + 10", "UPDATE shop.m SET id = id + 10"];
+        sql::run(&mut new, &shift.repeat(3)).await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+        ensure!(sql::value(&mut old, "SELECT SUM(id) FROM shop.m").await? == "63");
         Ok(())
     }
 

@@ -298,6 +298,23 @@ pub(super) fn find_recomputed(
     })
 }
 
+/// Returns the tables with [`ShownTable::has_limited_history_partitions`]. Blocks the thread.
+pub(super) fn find_limited_history(
+    address: &ServerAddress,
+    account: &Account,
+) -> Result<Vec<String>, OperationError> {
+    const VERSIONED: &str = "SELECT table_schema, table_name FROM information_schema.tables \
+         WHERE table_type = 'SYSTEM VERSIONED' AND create_options LIKE '%partitioned%'";
+    block_on(async {
+        let tables = read_tables(&mut unlogged_session(address, account).await?, VERSIONED).await?;
+        let affected = tables.iter().filter(|it| {
+            it.database != INTERNAL_DATABASE
+                && ShownTable::parse(&it.create).has_limited_history_partitions()
+        });
+        Ok(affected.map(TableSchema::qualified).collect())
+    })
+}
+
 /// Drops what a failed load of a dump has left on a new server. Blocks the thread.
 pub(super) fn discard_load(
     address: &ServerAddress,

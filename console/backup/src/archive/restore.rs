@@ -15,6 +15,7 @@ use super::{
     tools::Toolset,
 };
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
+use crate::{logical::session::Session, read_only};
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,
@@ -209,13 +210,18 @@ impl RecoveryPlan {
             let Some(home) = homes.get(&shard) else { continue };
             let mut server = Server::connect("restored", &home.address, login).await?;
             past.check(shard, &mut server).await?;
+            let mut session = Session::on_server(&home.address, login).await?;
+            let read_only = read_only::databases(&mut session).await?;
+            read_only::set(&mut session, &read_only, false).await?;
             server_programs::create_definers(&mut server).await?;
             server_programs::disable_events(&home.address, login, &past.catalog).await?;
             resolve_placeholders(&home.address, login, &past.catalog).await?;
+            read_only::set(&mut session, &read_only, true).await?;
             server.run(&settings).await?;
         }
         let mut all = Leftovers::default();
-        for Leftovers { lifted, omitted, recomputed } in loaded {
+        for Leftovers { lifted, omitted, recomputed, repartitioned } in loaded {
+            all.repartitioned.extend(repartitioned);
             all.recomputed.extend(recomputed);
             all.lifted.extend(lifted);
             all.omitted.extend(omitted);

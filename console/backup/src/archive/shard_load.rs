@@ -6,7 +6,8 @@ use super::{
     dump_script::DumpScript,
     large_statements::split,
     lifted_constraints::{
-        Lifted, PendingDdl, discard_load, find_recomputed, lift, locate, review_indexes,
+        Lifted, PendingDdl, discard_load, find_limited_history, find_recomputed, lift, locate,
+        review_indexes,
     },
     log_file::{files_after, start},
     omitted_objects::{ObjectName, OmittedObjects, PARSE_ERROR},
@@ -15,7 +16,7 @@ use super::{
     replay_script,
     tools::{Tool, Toolset},
 };
-use crate::{logical::session::Session, server_dump::block_on};
+use crate::{logical::session::Session, read_only, server_dump::block_on};
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
 use shardline_model::{catalog::ServerAddress, id::ShardId, sql::quote_string};
@@ -57,6 +58,8 @@ pub struct Leftovers {
     pub omitted: BTreeMap<ObjectName, String>,
     /// The tables whose stored generated columns a replay may have computed in another time zone.
     pub recomputed: BTreeSet<String>,
+    /// The tables whose history a dump has put into the first partition.
+    pub repartitioned: BTreeSet<String>,
 }
 
 pub(super) struct ShardLoad {
@@ -113,7 +116,12 @@ impl ShardLoad {
                 Err(error) => tracing::error!(%error, "cannot check the stored generated columns"),
             }
         }
+        let mut repartitioned = BTreeSet::new();
+        if form == DumpFormat::Statements {
+            repartitioned.extend(find_limited_history(&self.address, &self.account)?);
+        }
         Ok(Leftovers {
+            repartitioned,
             recomputed,
             lifted: pending.into_iter().collect(),
             omitted: std::mem::take(&mut omitted.reasons),
@@ -179,6 +187,10 @@ impl ShardLoad {
             while let Some(statement) = script.next_statement().map_err(unreadable)? {
                 // The first attempt has run this.
                 if !lifted.is_empty() && statement.starts_with(b"SET GLOBAL gtid_purged") {
+                    continue;
+                }
+                // The next attempt must be able to drop the database.
+                if first_error.is_some() && statement.ends_with(read_only::SET_SUFFIX.as_bytes()) {
                     continue;
                 }
                 let lifts = pending.by_ref().take(if statement.starts_with(b"INSERT ") {

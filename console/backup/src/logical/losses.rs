@@ -83,3 +83,11 @@ fn may_depend_on_time_zone(table: &ShownTable<'_>) -> bool {
 pub(super) fn may_depend_on_session(table: &ShownTable<'_>) -> bool {
     table.columns().any(|it| it.has(&AttributeKind::Stored)) || table.subtracts_unsigned()
 }
+
+/// The note for a loaded table with [`ShownTable::has_limited_history_partitions`].
+pub fn history_partitions_note(table: &str) -> String {
+    format!(
+        "the copied history of {table} is all in its first partition, where MariaDB puts it; \
+         remove old versions with DELETE HISTORY, since DROP PARTITION removes others than on the original"
+    )
+}

@@ -14,7 +14,7 @@ use super::{
     events::DisabledEvents,
     foreign_keys,
     load::{Loader, TableLoad},
-    losses::losses,
+    losses::{history_partitions_note, losses},
     manifest::{Manifest, TableEntry},
     merge_tables, orphans,
     progress::Progress,
@@ -26,10 +26,10 @@ use super::{
     target::Target,
     zones,
 };
+use crate::read_only;
 use crate::{empty_geometry, engines::needs_ascending_ids};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
-use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::Catalog,
     reserved_names,
@@ -136,7 +136,30 @@ pub async fn restore(
     progress.begin("checking foreign keys", 0);
     notes.extend(orphans::find(target, manifest, replaced).await?);
     notes.extend(losses(manifest).iter().map(|loss| format!("not in the backup: {loss}")));
+    let limited =
+        manifest.tables.iter().filter(|it| it.definition().has_limited_history_partitions());
+    notes.extend(limited.map(|it| history_partitions_note(&it.full_name())));
     Ok(Restored { notes, events })
+}
+
+/// Makes the databases read-only that were. Nothing in them can change afterwards.
+///
+/// # Errors
+/// A statement fails.
+pub async fn restore_read_only(
+    manifest: &Manifest,
+    target: &Target,
+    restored: &[String],
+) -> Result<Vec<String>, OperationError> {
+    let databases = manifest.databases.iter().filter(|it| read_only::is_in(&it.create));
+    let names = databases.map(|it| it.name.clone()).filter(|it| restored.contains(it));
+    let (names, mut session) = (Vec::from_iter(names), Session::open(&target.login).await?);
+    if session.is_mariadb().await? {
+        let note =
+            |name| format!("database {name} is no longer read-only: MariaDB lacks the option");
+        return Ok(names.iter().map(note).collect());
+    }
+    read_only::set(&mut session, &names, true).await.map(|()| Vec::new())
 }
 
 async fn overwrite(
@@ -218,6 +241,7 @@ async fn load_tables(
         let name = quote_qualified(&entry.database, &entry.name);
         let (create, indexes) = entry.definition().defer_fulltext_indexes(&name);
         entry.create = create;
+        alters.extend(entry.definition().drop_defaults(&name).map(|it| (it, None)));
         alters.extend(indexes.into_iter().map(|it| (it, entry.stopwords.clone())));
         if !kept.manifest.is_exact() {
             entry.create = shorten_damaged_defaults(&entry.create);
@@ -455,7 +479,8 @@ async fn create_table(
         {
             session.run(&create).await?;
             // A staged table gets its members after the exchange.
-            let note = (!is_staged(&table.name)).then(|| merge_tables::lost_members(table));
+            let note = (!reserved_names::is_staged(&table.name))
+                .then(|| merge_tables::lost_members(table));
             return Ok(Vec::from_iter(note));
         }
         created => return created.map(|()| Vec::new()),

@@ -4,7 +4,7 @@ use super::{
     mismatched_keys, programs,
     source::{Source, texts},
 };
-use crate::engines::needs_ascending_ids;
+use crate::{engines::needs_ascending_ids, read_only};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;
@@ -21,6 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct Schema {
     /// `CREATE DATABASE` statements.
     databases: Vec<String>,
+    /// The statements that make databases read-only, after everything else.
+    pub(super) read_only: Vec<String>,
     /// Sequences come first, because defaults may read them.
     pub(super) tables: Vec<Table>,
     /// The statements that create routines, views, triggers and events, after the rows are loaded.
@@ -88,10 +90,11 @@ impl Schema {
         source: &mut Source,
         catalog: &Catalog,
     ) -> Result<Self, OperationError> {
-        let mut databases = Vec::new();
+        let (mut databases, mut read_only) = (Vec::new(), Vec::new());
         for [name] in list(source, "schema_name", "schemata", "1").await? {
             let show = format!("SHOW CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&name));
             let [_, create] = texts(&source.row(&show).await?);
+            read_only.extend(read_only::is_in(&create).then(|| read_only::statement(&name, true)));
             databases.push(create);
         }
 
@@ -122,7 +125,7 @@ impl Schema {
         }
 
         let programs = programs::read(source, &tables, catalog).await?;
-        Ok(Self { databases, tables, programs, ids: table_ids(source).await? })
+        Ok(Self { databases, read_only, tables, programs, ids: table_ids(source).await? })
     }
 
     pub(super) fn has_definitions_of(&self, other: &Self) -> bool {
@@ -161,6 +164,7 @@ impl Schema {
             let create = with_required_mode(create, family);
             statements.extend(Stopwords::around(stopwords.as_ref(), create));
             statements.extend(rename);
+            statements.extend(ShownTable::parse(&table.create).drop_defaults(&table.qualified()));
         }
         statements.extend(deferred.iter().flat_map(|key| key.statements()));
         statements

@@ -7,6 +7,7 @@ use shardline_backup::logical::{
     objects::{self, KINDS, list_sql},
     session::Session,
 };
+use shardline_backup::read_only;
 use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableKind},
@@ -53,6 +54,17 @@ pub(crate) async fn copy_schema(
         );
     }
     Ok(lost)
+}
+
+/// Makes the cluster's databases read-only on the target, if they are on the source.
+pub(crate) async fn copy_read_only(
+    catalog: &Catalog,
+    [source, target]: [&ServerAddress; 2],
+    account: &Account,
+) -> Result<(), OperationError> {
+    let mut names = read_only::databases(&mut Session::on_server(source, account).await?).await?;
+    names.retain(|it| catalog.databases.contains_key(it));
+    read_only::set(&mut Session::on_server(target, account).await?, &names, true).await
 }
 
 /// Drops the views and stored programs that differ from `wanted`. Triggers fire in the order of
@@ -112,7 +124,9 @@ pub(crate) async fn copy_table(
     target.run(&format!("USE {}", quote_identifier(database))).await?;
     let (create, rename) = ShownTable::parse(&create).defer_long_name(name);
     let stopwords = Stopwords::read(source, database, name, &table.create).await;
-    for sql in Stopwords::around(stopwords.as_ref(), vec![create]).into_iter().chain(rename) {
+    let defaults = ShownTable::parse(&table.create).drop_defaults(&table.qualified());
+    let create = Stopwords::around(stopwords.as_ref(), vec![create]);
+    for sql in create.into_iter().chain(rename).chain(defaults) {
         target.run(&sql).await?;
     }
     Ok(table.comparable_definition())

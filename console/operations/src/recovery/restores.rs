@@ -17,7 +17,7 @@ use shardline_backup::logical::{
     leftover::check_unused,
     progress::{Progress, ProgressView},
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
-    restore::{has_programs, nonempty_databases, restore},
+    restore::{has_programs, nonempty_databases, restore, restore_read_only},
     selection::{check_free_names, select},
     server_settings::ChangedObjects,
     store,
@@ -407,6 +407,7 @@ impl Recovery {
                 notes.extend(bring(&kept, &target.meta).await?);
             }
             restored.events.enable(&target).await?;
+            notes.extend(restore_read_only(&kept.manifest, &target, &plan.databases).await?);
             notes.extend(missing_definers(&kept.manifest, &self.control.catalog()));
             Ok::<_, OperationError>(bounded(notes))
         };

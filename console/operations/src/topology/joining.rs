@@ -144,7 +144,7 @@ impl Topology {
                 schema_changed().hint(format!("retry: shardline shard add {}", request.name))
             );
         }
-        self.serve(request, &now, from, copying).await?;
+        self.serve(request, &now, (from, servers), copying).await?;
         if let Some(local) = self.local.get().filter(|_| request.local) {
             local.joined(&request.name, request.compute).await?;
         }
@@ -175,7 +175,7 @@ impl Topology {
         &self,
         request: &AddRequest,
         now: &Catalog,
-        mut from: Server,
+        (mut from, servers): (Server, [&ServerAddress; 2]),
         copying: Option<BroadcastCopy>,
     ) -> Result<(), OperationError> {
         let mut done = None;
@@ -194,6 +194,7 @@ impl Topology {
             end_stream(&mut mover, &tables, &mut from).await?;
             done = Some(mover);
         }
+        schema_copy::copy_read_only(now, servers, &self.control.account).await?;
         let id = now.shard_named(&request.name).map(|shard| shard.id);
         let id = id.ok_or_else(|| OperationError::not_found("shard", &request.name))?;
         self.control.join_binlog(id).await?;

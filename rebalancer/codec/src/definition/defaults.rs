@@ -2,8 +2,8 @@
 
 use crate::{ColumnCodec, Query, ReadError, query::text};
 use shardline_lexer::SqlMode;
-use shardline_model::sql::quote_identifier;
-use shardline_syntax::ddl::{AlterTable, ShownTable, set_default};
+use shardline_model::sql::{quote_identifier, quote_string};
+use shardline_syntax::ddl::{AlterTable, Column, ShownTable, set_default};
 
 /// Any `ALTER TABLE` rounds the defaults of `FLOAT` columns to 6 digits. Returns the statement with
 /// the clauses that prevent it, and any other statement as it is. It must not redefine such a column.
@@ -44,6 +44,27 @@ pub(super) async fn unrounded_default<Q: Query>(
     let exact = String::from_utf8_lossy(&codec.literal(Some(&value))).into_owned();
     let bits = |text: &str| text.parse::<f64>().map(|it| (it as f32).to_bits());
     Ok((bits(printed.trim_matches('\'')) != bits(&exact)).then_some(exact))
+}
+
+/// Whether all of these columns have a default.
+pub(super) async fn have_defaults<Q: Query>(
+    server: &mut Q,
+    table: &str,
+    columns: &[&Column],
+) -> Result<bool, Q::Error> {
+    const NO_DEFAULT_FOR_FIELD: &str = "1364";
+    let calls = columns.iter().map(|it| format!("DEFAULT({})", quote_identifier(&it.name)));
+    let select = format!("SELECT {} FROM {table} LIMIT 0", Vec::from_iter(calls).join(", "));
+    // That waits for no table lock, but a server may have no room for it.
+    let prepare = format!("PREPARE shardline_defaults FROM {}", quote_string(&select));
+    if server.query(prepare.as_bytes()).await.is_ok() {
+        return server.query(b"DEALLOCATE PREPARE shardline_defaults").await.map(|_| true);
+    }
+    let Err(error) = server.query(select.as_bytes()).await else { return Ok(true) };
+    match server.query(b"SHOW ERRORS").await {
+        Ok(rows) if rows.iter().any(|row| text(row, 1) == NO_DEFAULT_FOR_FIELD) => Ok(false),
+        _ => Err(error),
+    }
 }
 
 /// Evaluates a constant over a table. In WHERE, that happens even if it has no rows.

@@ -67,6 +67,10 @@ pub(super) async fn check(
         let message = "The account cannot see whether the source's other databases have foreign keys to these.";
         report.add(Warning, "privileges", message, "GRANT PROCESS ON *.* to the account.");
     }
+    if let Some([problem, remedy]) = source.read_only_problem(&settings.databases).await? {
+        let message = format!("The cutover would stop: {problem}.");
+        report.add(Warning, "database", message, format!("Before it, {remedy}."));
+    }
     for database in &settings.databases {
         check_database(source, database, &mut catalog, report).await?;
     }

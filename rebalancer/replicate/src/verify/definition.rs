@@ -4,7 +4,7 @@
 use super::expression::differing_expression;
 use shardline_codec::definition::{ColumnSchema, TableSchema};
 use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 /// Describes the first column or constraint in which two servers' tables differ.
 pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<String> {
@@ -12,10 +12,18 @@ pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<S
         .or_else(|| differing_collation(source, target, |one, other| one == other))
         .or_else(|| differing_members(source, target))
         .or_else(|| differing_literals(source, target, inexactly_printed_default))
+        .or_else(|| differing_dropped_default(&source.create, &target.create))
         .map(|name| format!("column '{name}'"))
         .or_else(|| differing_expression(&source.create, &target.create, false))
         .or_else(|| missing_constraint(&source.create, &target.create))
         .or_else(|| missing_constraint(&target.create, &source.create))
+}
+
+/// Returns a nullable column that has no default in only one of two exact definitions.
+pub fn differing_dropped_default(one: &str, other: &str) -> Option<String> {
+    let [one, other] = [one, other].map(ShownTable::parse);
+    let [one, other] = [&one, &other].map(|it| BTreeSet::from_iter(it.columns_without_default()));
+    one.symmetric_difference(&other).next().map(|it| (*it).to_owned())
 }
 
 /// Returns the first column whose collations `are_alike` does not accept.

@@ -19,6 +19,8 @@ pub struct Column {
     pub attributes: Vec<Attribute>,
     /// The quoted names in its expressions, in lower case. Servers print all columns with quotes.
     pub reads: Vec<String>,
+    /// Whether it says `DEFAULT NULL`.
+    has_null_default: bool,
 }
 
 /// An attribute of a column.
@@ -116,14 +118,16 @@ impl Column {
         let arguments = cursor.group().map(Cursor::items).unwrap_or_default();
         let arguments = arguments.iter().map(Cursor::padded_span).collect();
 
-        let mut attributes = Vec::new();
+        let (mut attributes, mut has_null_default) = (Vec::new(), false);
         while !cursor.is_empty() {
             let start = cursor;
+            let mut ahead = cursor;
+            has_null_default |= ahead.eat("DEFAULT NULL");
             if let Some(kind) = attribute(&mut cursor) {
                 attributes.push(Attribute { kind, span: cursor.span_since(start) });
             }
         }
-        Some(Self { name, name_end, type_name, arguments, attributes, reads })
+        Some(Self { name, name_end, type_name, arguments, attributes, reads, has_null_default })
     }
 
     /// Whether it has this attribute.
@@ -153,6 +157,11 @@ impl Column {
             )
         })?;
         Some(found.span.start + "DEFAULT".len()..found.span.end)
+    }
+
+    /// Whether it declares any default, NULL included.
+    pub fn has_default(&self) -> bool {
+        self.has_null_default || self.default_value().is_some()
     }
 
     /// Whether its default is computed.

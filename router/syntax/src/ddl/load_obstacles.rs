@@ -77,6 +77,32 @@ impl<'a> ShownTable<'a> {
         clauses.map(|(column, literal)| set_default(column, literal)).collect()
     }
 
+    /// In an exact definition, follows the name of a nullable column whose default was dropped. MySQL
+    /// then rejects an `INSERT` without a value, and no `CREATE TABLE` can say that.
+    pub const NO_DEFAULT: &'static str = " /* NO DEFAULT */";
+
+    /// The columns with [`Self::NO_DEFAULT`].
+    pub fn columns_without_default(&self) -> impl Iterator<Item = &str> {
+        let marked =
+            self.columns().filter(|it| self.text[it.name_end..].starts_with(Self::NO_DEFAULT));
+        marked.map(|it| it.name.as_str())
+    }
+
+    /// The statement that drops the defaults of those columns in `table`, if there are any.
+    pub fn drop_defaults(&self, table: &str) -> Option<String> {
+        let drop = |name| format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(name));
+        let clauses = Vec::from_iter(self.columns_without_default().map(drop)).join(", ");
+        (!clauses.is_empty())
+            .then(|| format!("ALTER TABLE {table} {clauses}{}", self.kept_defaults()))
+    }
+
+    /// Whether its history partitions fill up by row count. MariaDB puts inserted history into the first,
+    /// so a copy has other rows in each.
+    pub fn has_limited_history_partitions(&self) -> bool {
+        let tail = &self.text[self.body.as_ref().map_or(0, |body| body.end)..];
+        tail.lines().any(|it| it.trim_start().starts_with("PARTITION BY SYSTEM_TIME LIMIT "))
+    }
+
     /// The `FLOAT` columns that have a literal as their default, each with that literal.
     pub fn float_defaults(&self) -> impl Iterator<Item = (&str, &str)> {
         let floats = self.columns().filter(|it| it.type_name == "float");
@@ -188,5 +214,14 @@ mod tests {
         let [check] = &table.zone_dependent_checks()[..] else { panic!("not exactly one") };
         assert_eq!(check.condition, "hour(`a`) > `n`");
         assert_eq!(check.columns, ["a", "n"]);
+    }
+
+    #[test]
+    fn format_1_marks_a_dropped_default() {
+        let table = ShownTable::parse(include_str!("no-default-1.sql"));
+        assert_eq!(
+            table.drop_defaults("t").as_deref(),
+            Some("ALTER TABLE t ALTER COLUMN `a` DROP DEFAULT, ALTER COLUMN `b` DROP DEFAULT")
+        );
     }
 }

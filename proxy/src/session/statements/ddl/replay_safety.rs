@@ -16,20 +16,25 @@ use shardline_syntax::ddl::AttributeKind;
 /// ER_BINLOG_UNSAFE_SYSTEM_FUNCTION, with which MySQL itself rejects such a column.
 const UNSAFE_FOR_REPLICAS: u16 = 1674;
 
-/// Lets such a statement run if nothing replays the binary logs, and keeps later replicas from doing
-/// so. `reason` says why the table has no shadow table.
+/// Returns true if nothing replays the binary logs, and keeps later replicas from doing so.
+pub(super) async fn try_forbid_replay(shared: &Shared) -> bool {
+    if replay::is_in_use(&shared.meta.catalog()) {
+        return false;
+    }
+    // It fails if the record exists.
+    drop(shared.meta.propose(replay::forbid()).await);
+    let catalog = shared.meta.catalog();
+    replay::is_forbidden(&catalog) && !replay::is_in_use(&catalog)
+}
+
+/// Lets such a statement run if [`try_forbid_replay`] does. `reason` says why the table has no shadow table.
 pub(super) async fn forbid_replay(
     shared: &Shared,
     column: &str,
     reason: &str,
 ) -> Result<(), SqlError> {
-    if !replay::is_in_use(&shared.meta.catalog()) {
-        // It fails if the record exists.
-        drop(shared.meta.propose(replay::forbid()).await);
-        let catalog = shared.meta.catalog();
-        if replay::is_forbidden(&catalog) && !replay::is_in_use(&catalog) {
-            return Ok(());
-        }
+    if try_forbid_replay(shared).await {
+        return Ok(());
     }
     let text = format!(
         "Statement is unsafe: replicas would compute other values of '{column}' for existing rows, \

@@ -1,0 +1,41 @@
+//! MySQL's `READ ONLY` option of a database. A copy gets it last, since it rejects rows and DDL.
+
+use crate::logical::session::Session;
+use shardline_admin::error::OperationError;
+use shardline_model::sql::quote_identifier;
+
+/// Ends the statement that sets the option.
+pub(crate) const SET_SUFFIX: &str = "` READ ONLY = 1";
+
+/// Whether the output of `SHOW CREATE DATABASE` has the option. It is a comment there.
+pub(crate) fn is_in(create: &str) -> bool {
+    create.ends_with("/* READ ONLY = 1 */")
+}
+
+/// The statement that sets or clears the option.
+pub(crate) fn statement(database: &str, is_read_only: bool) -> String {
+    format!("ALTER DATABASE {} READ ONLY = {}", quote_identifier(database), u8::from(is_read_only))
+}
+
+/// Returns the databases of a server that have the option.
+///
+/// # Errors
+/// A query fails.
+pub async fn databases(server: &mut Session) -> Result<Vec<String>, OperationError> {
+    Ok(server.texts(shardline_codec::READ_ONLY_DATABASES).await?.concat())
+}
+
+/// Sets or clears the option.
+///
+/// # Errors
+/// A statement fails.
+pub async fn set(
+    server: &mut Session,
+    databases: &[String],
+    is_read_only: bool,
+) -> Result<(), OperationError> {
+    for database in databases {
+        server.run(&statement(database, is_read_only)).await?;
+    }
+    Ok(())
+}
