@@ -169,12 +169,10 @@ impl Batch {
             for keys in deleted.chunks(KEYS_MAX) {
                 let condition = table.rows.key.any_of(keys.iter().copied());
                 // Keep a row with the same key that is outside the moving units.
-                let inside = if table.guarded {
-                    format!(" AND {}", table.rows.filter)
-                } else {
-                    String::new()
+                let sql = match table.guarded {
+                    true => table.delete_sql(&condition),
+                    false => format!("DELETE FROM {} WHERE {condition}", table.sql_name),
                 };
-                let sql = format!("DELETE FROM {} WHERE {condition}{inside}", table.sql_name);
                 statements.push(Statement::Write(sql.into_bytes()));
             }
             let tuples = changes.written().map(|(_, tuple)| tuple);
@@ -256,17 +254,14 @@ impl RowGroup {
         for key in table.guards() {
             let values: Vec<_> =
                 self.rows.iter().map(|row| row_sql(&row.1[key.1.clone()])).collect();
-            let rows =
-                format!("FROM {} WHERE {} IN ({})", table.sql_name, key.0, values.join(", "));
+            let condition = format!("{} IN ({})", key.0, values.join(", "));
             statements.push(match method {
-                Method::Insert => Statement::Write(
-                    format!("DELETE {rows} AND {}", table.rows.filter).into_bytes(),
-                ),
+                Method::Insert => Statement::Write(table.delete_sql(&condition).into_bytes()),
                 Method::CheckAndReplace => Statement::Guard(
                     Guard { table: table.number, key, values },
                     format!(
-                        "SELECT 1 {rows} AND NOT {} LIMIT 1 LOCK IN SHARE MODE",
-                        table.rows.filter
+                        "SELECT 1 FROM {} WHERE {condition} AND NOT {} LIMIT 1 LOCK IN SHARE MODE",
+                        table.sql_name, table.rows.filter
                     ),
                 ),
             });

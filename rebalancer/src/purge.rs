@@ -71,7 +71,7 @@ async fn purge_chunk(
     table: &Table,
     range: &KeyRange,
 ) -> Result<u64, MoveError> {
-    let delete = format!("DELETE FROM {} WHERE {}", table.sql_name, table.rows.within(range));
+    let delete = table.delete_sql(&table.rows.key.within(range));
     let mut statements = vec!["BEGIN".to_owned(), names.step_purge(), delete];
     if session.can_log_time_zone && table.definition.has_expressions() {
         statements.insert(2, shardline_model::time_zone_log::CALL.to_owned());

@@ -50,7 +50,7 @@ impl RowRepair {
             return Err(MoveError::NotOwner { id: names.id.clone() });
         }
         receiver.log_time_zone().await?;
-        receiver.one(WHAT, &format!("DELETE {row}")).await?;
+        receiver.one(WHAT, &table.delete_sql(&key)).await?;
         if let Some(tuple) = tuples.first() {
             receiver.one(WHAT, &set_time_zone(tuple.zone.as_deref().unwrap_or(UTC))).await?;
             receiver.log_time_zone().await?;

@@ -10,9 +10,10 @@ use crate::{
     weights::{CanonicalValues, StoredValue},
 };
 use shardline_binlog::{
-    RowChange, TableMap, Transaction, Value, control::Query, position::Position,
+    Row, RowChange, TableMap, Transaction, Value, control::Query, position::Position,
     undo::image::ColumnMapping,
 };
+use shardline_model::key::Key;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -139,6 +140,9 @@ impl ChangeRouter {
         }
         for change in &transaction.changes {
             let Some(table) = self.table_of(change) else { continue };
+            if Self::deleted_by_primary_key(&table, change).is_some() {
+                continue;
+            }
             let places = self.places(&table, &change.table)?;
             for row in change.before.iter().chain(&change.after) {
                 for value in table.collated_values(&table.image(&places, row)?) {
@@ -189,6 +193,14 @@ impl ChangeRouter {
     fn change(&mut self, change: &RowChange, lanes: &mut [Vec<RowOp>]) -> Result<(), MoveError> {
         let Some(table) = self.table_of(change) else { return Ok(()) };
         let places = self.places(&table, &change.table)?;
+        if let Some(row) = Self::deleted_by_primary_key(&table, change) {
+            let values = table.primary_image(&places, row)?;
+            let lane = table.worker_of_image(&values, &Key::new(), self.lanes);
+            let key = table.literals_of_image(&values)?;
+            lanes[lane].push(RowOp { table: table.number, key, change: RowState::Delete });
+            return Ok(());
+        }
+
         let image = |row| match row {
             Some(row) => table.image(&places, row).map(Some),
             None => Ok(None),
@@ -223,6 +235,12 @@ impl ChangeRouter {
             lanes[lane].push(op);
         }
         Ok(())
+    }
+
+    /// The row of a DELETE whose shard key the binlog may omit or have wrong. The target tests its own.
+    fn deleted_by_primary_key<'c>(table: &Table, change: &'c RowChange) -> Option<&'c Row> {
+        let applies = change.after.is_none() && table.guarded && table.has_generated_shard_key();
+        change.before.as_ref().filter(|_| applies)
     }
 
     fn places(&mut self, table: &Table, map: &Arc<TableMap>) -> Result<ColumnMapping, MoveError> {

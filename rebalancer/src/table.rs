@@ -192,6 +192,21 @@ impl Table {
         &self.definition.columns[place]
     }
 
+    /// Whether a shard key column is generated. MariaDB's single-table DELETE computes even a stored one
+    /// again in its own session, for its condition and for the row that it logs.
+    pub(crate) fn has_generated_shard_key(&self) -> bool {
+        self.shard_key.iter().any(|place| self.column(*place).generated != Generated::No)
+    }
+
+    /// Returns the statement that deletes the moving rows that match `condition`.
+    pub(crate) fn delete_sql(&self, condition: &str) -> String {
+        let (name, filter) = (&self.sql_name, &self.rows.filter);
+        match self.has_generated_shard_key() {
+            true => format!("DELETE {name} FROM {name} WHERE {condition} AND {filter}"),
+            false => format!("DELETE FROM {name} WHERE {condition} AND {filter}"),
+        }
+    }
+
     /// Returns the INSERT or REPLACE statement up to and including `VALUES`.
     pub(crate) fn write_sql(&self, verb: &str) -> String {
         let names: Vec<String> =
@@ -300,6 +315,16 @@ impl Table {
     ) -> Result<Vec<Value>, MoveError> {
         let keys = [&self.primary, &self.shard_key, &self.guards];
         let is_needed = |at| keys.iter().any(|key| key.contains(&at));
+        places.values(&self.definition, row, is_needed).map_err(|error| MoveError::row(&error))
+    }
+
+    /// Like [`Table::image`], if only the primary key is needed.
+    pub(crate) fn primary_image(
+        &self,
+        places: &image::ColumnMapping,
+        row: &Row,
+    ) -> Result<Vec<Value>, MoveError> {
+        let is_needed = |at| self.primary.contains(&at);
         places.values(&self.definition, row, is_needed).map_err(|error| MoveError::row(&error))
     }
 

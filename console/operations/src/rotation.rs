@@ -145,7 +145,7 @@ impl Operations {
         // Rows that are read and not deleted then stay unlocked.
         proxy.run("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
         let name = quote_qualified(&table.database, &table.name);
-        let delete = format!("DELETE {} LIMIT {DELETED_ROWS}", expired_rows(table, cutoff));
+        let delete = delete_sql(table, cutoff);
         let (begun, mut rows, mut is_done) = (Instant::now(), 0, false);
         while !is_done && begun.elapsed() < DELETE_TIME && self.still_applies(table, rule) {
             let deleted = proxy.execute(&delete).await?;
@@ -172,6 +172,17 @@ fn expired_rows(table: &Table, cutoff: Date) -> String {
     format!(
         "FROM {name} WHERE {key} < '{cutoff}' AND YEAR({key}) * MONTH({key}) * DAYOFMONTH({key}) > 0"
     )
+}
+
+/// Deletes some expired rows. MariaDB's DELETE would compute a generated key again in this session's time zone.
+fn delete_sql(table: &Table, cutoff: Date) -> String {
+    let rows = format!("{} LIMIT {DELETED_ROWS}", expired_rows(table, cutoff));
+    let key = Vec::from_iter(table.primary_key().iter().map(|it| quote_identifier(it))).join(", ");
+    if !table.has_generated_shard_key() || key.is_empty() {
+        return format!("DELETE {rows}");
+    }
+    let name = quote_qualified(&table.database, &table.name);
+    format!("DELETE FROM {name} WHERE ({key}) IN (SELECT * FROM (SELECT {key} {rows}) AS expired)")
 }
 
 #[cfg(test)]

@@ -31,6 +31,11 @@ impl Table {
         all.filter_map(|(name, expression)| Some((self.column(name)?, expression.as_str())))
     }
 
+    /// Whether a column of the shard key is generated.
+    pub fn has_generated_shard_key(&self) -> bool {
+        self.key_column_names().iter().any(|name| self.column(name).is_some_and(|it| it.generated))
+    }
+
     /// Whether a generated column or a functional index depends on the time zone or the SQL mode.
     pub fn depends_on_session(&self) -> bool {
         self.depends_on_time_zone() || self.parses_dates()

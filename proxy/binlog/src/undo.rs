@@ -129,7 +129,7 @@ pub enum UndoError {
     /// A row image lacks a generated column that a key has.
     #[error(
         "generated key column {column} of {table} is missing from the binary log, as with UPDATE \
-         and DELETE on MariaDB 11.8: cancel the job, and retry while nothing writes to the table"
+         on MariaDB 11.8: cancel the job, and retry while nothing writes to the table"
     )]
     GeneratedKeyNotLogged {
         /// The table, as `database.table`.

@@ -138,6 +138,8 @@ pub(crate) fn forget_sequences(catalog: &Catalog, sequences: &Sequences) {
         .collect();
     let is_held = |table| {
         restarting.contains(&table)
+            // A revert may give it the attribute back, after clients have chosen ids.
+            || catalog.table_by_id(table).is_some_and(|it| it.auto_increment.is_none())
             || catalog.reshard_of(table).is_some_and(|one| one.state.holds())
     };
     sequences.retain(|table| !is_held(table));

@@ -4,7 +4,7 @@ use super::{Finding, full};
 use crate::{
     error::{MoveError, Side},
     session::Session,
-    spec::TableSpec,
+    spec::{MovedRows, TableSpec},
     table::Table,
 };
 use shardline_binlog::{literal, undo::Generated};
@@ -84,12 +84,21 @@ pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
     findings
 }
 
-/// Checks that a move would keep the entries of the indexes on expressions.
+/// Checks that a move would keep the entries of the indexes on expressions, and find the rows of a virtual key.
 pub(super) async fn check_virtual_indexes(
     source: &mut Session,
     spec: &TableSpec,
 ) -> Result<Option<Finding>, MoveError> {
     let schema = source.read_table(&spec.database, &spec.table).await?;
+    let key = Vec::from_iter(spec.key_columns.iter().map(String::as_str));
+    // A reshard is the way out.
+    if let MovedRows::Units(_) = spec.units
+        && let Some(name) = ShownTable::parse(&schema.create).zone_dependent_virtual_column(&key)
+    {
+        let problem = format!("shard key column {name} is VIRTUAL, and depends on the time zone");
+        let advice = "reshard the table by a stored column";
+        return Ok(Some(Finding::blocking("generated", full(spec, Side::Source), problem, advice)));
+    }
     let problem = find_local_index(source, &schema, SAMPLE_ROWS).await?;
     Ok(problem.map(|it| Finding::blocking("generated", full(spec, Side::Source), it, REMEDY)))
 }

@@ -13,7 +13,7 @@ use shardline_codec::definition::read_expressions;
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
-    sql::quote_qualified,
+    sql::{quote_identifier, quote_qualified},
     swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
 use shardline_mysql::connection::text;
@@ -182,6 +182,16 @@ impl ShardLink {
         }
         self.session = Some(session);
         Ok(())
+    }
+
+    /// Returns the highest positive value of a column in the table that a revert puts back.
+    pub(crate) async fn highest_reverted_id(&mut self, column: &str) -> Result<u64, MoveError> {
+        let mut session = self.take_session().await?;
+        let (table, column) = (self.job.versions(Direction::Reverse).0, quote_identifier(column));
+        let sql = format!("SELECT CAST(GREATEST(MAX({column}), 0) AS UNSIGNED) FROM {table}");
+        let highest = session.one(WHAT, &sql).await?.text(0).and_then(|it| it.parse().ok());
+        self.session = Some(session);
+        Ok(highest.unwrap_or(0))
     }
 
     /// Puts the table that receives rows in `direction` in place, unless it is already. With `undo`,

@@ -11,6 +11,7 @@ mod damaged_programs;
 mod defaults;
 mod engines;
 mod expressions;
+mod generated_keys;
 mod hidden_effects;
 mod import;
 mod imported_ddl;

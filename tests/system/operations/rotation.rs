@@ -69,6 +69,37 @@ async fn ranges_are_added_archived_and_dropped() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rows_expire_by_their_stored_generated_key() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let first_kept = "MAKEDATE(YEAR(UTC_DATE()) - 6, 1) + INTERVAL 1 HOUR";
+    let setup = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.log (id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at)) STORED) \
+         SHARD BY RANGE (day) (VALUES LESS THAN (MAXVALUE) ON s1)",
+        "SET time_zone = '+13:00'",
+        &format!(
+            "INSERT INTO d.log (id, at) VALUES (1, {first_kept} - INTERVAL 1 DAY), (2, {first_kept})"
+        ),
+    ];
+    sql::run(&mut client, &setup).await?;
+    let path = cluster.dir().join("rotation.yaml").display().to_string();
+    let file = "apiVersion: shardline/v1\ndatabases:\n  d:\n    tables:\n      \
+        log: {shard_by: range(day), ranges: [{on: s1}], rotation: {every: year, drop_after: 6}}\n";
+    tokio::fs::write(&path, file).await?;
+    ends_with(&cluster, 0, &["apply", "-f", &path, "--yes"]).await?;
+
+    wait::until("the expired row is deleted", Duration::from_secs(240), async || {
+        let expired = "SELECT 1 FROM d.log WHERE id = 1";
+        ensure!(sql::rows(&mut cluster.connect().await?, expired).await?.is_empty());
+        Ok(())
+    })
+    .await?;
+    ensure!(sql::rows(&mut client, "SELECT id FROM d.log").await? == [["2"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_table_that_falls_under_a_wildcard_needs_confirmation() -> Result<()> {
     let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
     let path = cluster.dir().join("rotation.yaml").display().to_string();

@@ -250,8 +250,12 @@ impl<'a> Servers<'a> {
         for shard in self.shards() {
             let fault = point("repair.before_delete", shard).await;
             fault.map_err(|error| (shard, ShardFailure::Lost(error.to_string())))?;
-            let delete =
-                format!("DELETE FROM {name} WHERE {} LIMIT {DELETED_MAX}", is_misplaced(shard));
+            let misplaced = is_misplaced(shard);
+            // MariaDB's single-table DELETE would compute a generated shard key again.
+            let delete = match table.has_generated_shard_key() {
+                true => format!("DELETE {name} FROM {name} WHERE {misplaced}"),
+                false => format!("DELETE FROM {name} WHERE {misplaced} LIMIT {DELETED_MAX}"),
+            };
             while execute(&mut self.writers, shard, &delete).await? == DELETED_MAX {}
         }
         Ok(())

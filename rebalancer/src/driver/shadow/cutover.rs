@@ -174,6 +174,9 @@ impl ShadowRun {
             return Err(Abort::Later("a distributed transaction is in doubt"));
         }
         crate::shadow::exchange_dropped_values(&mut self.links).await?;
+        if direction == Direction::Reverse {
+            self.advance_sequence(before).await?;
+        }
         point("shadow.drained").await.map_err(|error| (0, error))?;
         loop {
             if !keeps_attachments(before, &self.driver.meta.catalog(), &one) {
@@ -191,6 +194,24 @@ impl ShadowRun {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// If a revert gives AUTO_INCREMENT back, makes it continue after the ids that clients have chosen meanwhile.
+    async fn advance_sequence(&mut self, catalog: &Catalog) -> Result<(), Abort> {
+        let table = self.job.table.id;
+        let column = self.job.shadow.reverse_changes.iter().find_map(|change| match change {
+            Change::ReplaceTable { columns, auto_increment, .. } => columns.get((*auto_increment)?),
+            _ => None,
+        });
+        let is_lost = catalog.table_by_id(table).is_some_and(|it| it.auto_increment.is_none());
+        let Some(column) = column.filter(|_| is_lost) else { return Ok(()) };
+
+        let reads = self.links.iter_mut().map(|link| link.highest_reverted_id(&column.name));
+        let highest = all(join_all(reads).await)?.into_iter().max().unwrap_or(0);
+        let advanced = self.driver.meta.reserve(table, 0, Some(highest.saturating_add(1))).await;
+        advanced
+            .map(drop)
+            .map_err(|_| Abort::Later("the AUTO_INCREMENT sequence cannot be advanced"))
     }
 
     /// Waits until all proxies obey the hold, then at most `limit` until each shard has had a moment

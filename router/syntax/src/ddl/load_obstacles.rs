@@ -1,9 +1,9 @@
 //! The parts of a table's definition that can keep it, or its own rows, from being loaded again.
 
-use super::{AttributeKind, Element, ElementKind, IndexKind, ShownTable};
+use super::{AttributeKind, Column, Element, ElementKind, IndexKind, ShownTable};
 use crate::cursor::Sql;
 use shardline_lexer::{SqlMode, TokenKind};
-use shardline_model::sql::quote_identifier;
+use shardline_model::{generated::reads_value, sql::quote_identifier};
 
 const NAME_CHARS_MAX: usize = 64;
 const SHORT_NAME: &str = "_shardline_new";
@@ -131,6 +131,28 @@ impl<'a> ShownTable<'a> {
         (create, Some(format!("RENAME TABLE {SHORT_NAME} TO {}", quote_identifier(table))))
     }
 
+    /// Returns one of these columns that is virtual, and has other values in other time zones.
+    pub fn zone_dependent_virtual_column<'n>(&self, names: &[&'n str]) -> Option<&'n str> {
+        let is_it = |name: &&str| {
+            let mut columns = self.columns().filter(|it| it.name.eq_ignore_ascii_case(name));
+            columns.any(|it| self.is_virtual_in_zone(it, self.elements.len()))
+        };
+        names.iter().copied().find(is_it)
+    }
+
+    fn is_virtual_in_zone(&self, column: &Column, depth: usize) -> bool {
+        let span = column.expression().filter(|_| depth > 0 && !column.has(&AttributeKind::Stored));
+        let Some(span) = span else { return false };
+        let is_timestamp = |it: &Column| it.type_name == "timestamp";
+        let seconds = |it: &Column| format!("unix_timestamp({})", quote_identifier(&it.name));
+        let timestamps = self.columns().filter(|it| is_timestamp(it));
+        let text =
+            timestamps.fold(self.text[span].to_owned(), |text, it| text.replace(&seconds(it), "0"));
+        let mut read = self.columns().filter(|it| reads_value(&text, &it.name));
+        ["from_unixtime(", "unix_timestamp("].iter().any(|it| text.contains(it))
+            || read.any(|it| is_timestamp(it) || self.is_virtual_in_zone(it, depth - 1))
+    }
+
     /// Whether it has a full-text index.
     pub fn has_fulltext_index(&self) -> bool {
         self.elements.iter().any(is_fulltext)
@@ -214,6 +236,18 @@ mod tests {
         let [check] = &table.zone_dependent_checks()[..] else { panic!("not exactly one") };
         assert_eq!(check.condition, "hour(`a`) > `n`");
         assert_eq!(check.columns, ["a", "n"]);
+    }
+
+    #[test]
+    fn finds_virtual_columns_that_depend_on_the_zone() {
+        let table = ShownTable::parse(
+            "CREATE TABLE `t` (`at` timestamp, `day` date AS (cast(`at` as date)) VIRTUAL, \
+             `kept` date AS (cast(`at` as date)) STORED, `year` int AS (year(`day`)) VIRTUAL, \
+             `fixed` int AS (year(`kept`)) VIRTUAL, `s` int AS (unix_timestamp(`at`)) VIRTUAL)",
+        );
+        let all = ["at", "day", "kept", "year", "fixed", "s"].into_iter();
+        let found = all.filter_map(|it| table.zone_dependent_virtual_column(&[it]));
+        assert_eq!(Vec::from_iter(found), ["day", "year"]);
     }
 
     #[test]

@@ -123,7 +123,7 @@ pub(crate) async fn start_reshard(
     let attempt = || prepared(&shared.meta.catalog(), table, &clause);
     let (_, declared) = crate::cluster::collations::with_weights(shared, attempt).await?;
     if let TableSharding::Sharded { columns, .. } = &declared {
-        shardline_ddl::sharding::check_key(columns, &definition_text(shared, table).await?.1)?;
+        shardline_ddl::sharding::check_new_key(columns, &definition_text(shared, table).await?.1)?;
     }
     super::reshard_keys::prepare(shared, table, &declared, None).await?;
     loop {

@@ -46,7 +46,7 @@ pub(super) async fn prepare(
     }
     let mut global_keys = Vec::new();
     if let TableSharding::Sharded { columns, colocate, .. } = &sharding {
-        shardline_ddl::sharding::check_key(columns, &text)?;
+        shardline_ddl::sharding::check_new_key(columns, &text)?;
         let shard_key: Vec<&str> = columns.iter().map(String::as_str).collect();
         let id = definition.auto_increment.map(|at| definition.columns[at].name.as_str());
         global_keys = unique::global_keys(&text, id, &shard_key);

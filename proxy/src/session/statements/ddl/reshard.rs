@@ -74,7 +74,7 @@ pub(super) async fn validate(
     let declared = || sharding::sharding_from_clause(wanted.sharding, &definition.columns, catalog);
     let declared = crate::cluster::collations::with_weights(&exec.shared, declared).await?;
     if let TableSharding::Sharded { columns, .. } = &declared {
-        shardline_ddl::sharding::check_key(
+        shardline_ddl::sharding::check_new_key(
             columns,
             &dry_run::definition_text(exec, first, wanted.table).await?,
         )?;

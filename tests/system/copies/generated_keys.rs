@@ -1,0 +1,86 @@
+//! Keys that the server generates: a shard key from the session's time zone, and ids after a revert.
+
+use crate::operations::{ends_with, json};
+use anyhow::{Context, Result};
+use mysql_async::Conn;
+use shardline_tests::{UpCluster, sql};
+
+const COLUMNS: &str =
+    "id INT AUTO_INCREMENT PRIMARY KEY, at TIMESTAMP NULL, day DATE AS (DATE(at))";
+const ROWS: &str = "SELECT id, day FROM d.t ORDER BY id";
+
+/// Fills `d.t` with a row for each day, at an hour that is still the day before in UTC.
+async fn start(sharding: &str) -> Result<(UpCluster, Conn)> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let rows = Vec::from_iter((1..30).map(|day| format!("({day}, '2020-01-{day} 01:00')")));
+    let setup = [
+        "CREATE DATABASE d",
+        &format!("CREATE TABLE d.t ({COLUMNS} STORED) {sharding}"),
+        "SET time_zone = '+13:00'",
+        &format!("INSERT INTO d.t (id, at) VALUES {}", rows.join(",")),
+    ];
+    sql::run(&mut client, &setup).await?;
+    Ok((cluster, client))
+}
+
+async fn last_job(client: &mut Conn) -> Result<String> {
+    Ok(sql::rows(client, "SHOW JOBS").await?.first().context("no job")?[0].clone())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn moves_keep_the_rows_of_a_shard_key_from_another_time_zone() -> Result<()> {
+    let (cluster, mut client) = start("").await?;
+    let mut expected = sql::rows(&mut client, ROWS).await?;
+    sql::run(&mut client, &["ALTER TABLE d.t SHARD BY HASH (day)"]).await?;
+    assert_eq!(sql::rows(&mut client, ROWS).await?, expected);
+
+    for (verbs, zone) in [(&["cancel"][..], "+13:00"), (&["cutover", "finish"], "+00:00")] {
+        let start = "rebalance start --table d.t --slots 0-12000 --to s2 --until ready --yes";
+        json(&cluster, &Vec::from_iter(start.split(' '))).await?;
+        let job = last_job(&mut client).await?;
+        for verb in verbs {
+            let last: u32 = expected[5][0].parse()?;
+            let delete = [
+                format!("SET time_zone = '{zone}'"),
+                format!("DELETE FROM d.t WHERE id <= {last}"),
+            ];
+            sql::run(&mut client, &delete).await?;
+            expected.drain(..6);
+            let consent = (*verb != "cutover").then_some("--yes");
+            let command = Vec::from_iter(["rebalance", verb, &job].into_iter().chain(consent));
+            ends_with(&cluster, 0, &command).await?;
+        }
+        assert_eq!(sql::rows(&mut client, ROWS).await?, expected);
+    }
+    ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+
+    let virtual_key = format!("CREATE TABLE d.v ({COLUMNS} VIRTUAL) SHARD BY HASH (day)");
+    assert_eq!(sql::error_of(&mut client, &virtual_key).await?, 1235);
+    Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn auto_increment_continues_after_all_ids_when_a_revert_gives_it_back() -> Result<()> {
+        for sharding in ["SHARD BY HASH (id)", "BROADCAST", "SINGLE"] {
+            let (cluster, mut client) = start("").await?;
+            let changes = [
+                &format!("CREATE TABLE d.a (id INT AUTO_INCREMENT PRIMARY KEY) {sharding}"),
+                "INSERT INTO d.a VALUES (NULL), (NULL)",
+                "ALTER TABLE d.a MODIFY id BIGINT ASYNC",
+            ];
+            sql::run(&mut client, &changes).await?;
+            let job = last_job(&mut client).await?;
+            ends_with(&cluster, 0, &["job", "wait", &job]).await?;
+            sql::run(&mut client, &["INSERT INTO d.a VALUES (3), (5000)"]).await?;
+            ends_with(&cluster, 0, &["rebalance", "rollback", &job, "--yes"]).await?;
+
+            sql::run(&mut client, &["INSERT INTO d.a VALUES (NULL)"]).await?;
+            assert_eq!(sql::value(&mut client, "SELECT LAST_INSERT_ID()").await?, "5001");
+        }
+        Ok(())
+    }
+}
