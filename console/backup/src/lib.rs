@@ -5,6 +5,5 @@ mod empty_geometry;
 mod engines;
 mod error_log;
 pub mod logical;
-pub mod read_only;
 pub mod sandbox;
 pub mod server_dump;

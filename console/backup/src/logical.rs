@@ -48,6 +48,7 @@ mod row_values;
 mod zones;
 
 pub mod compare;
+pub mod read_only;
 pub mod restore;
 pub mod selection;
 pub mod server_settings;

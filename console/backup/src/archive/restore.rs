@@ -14,8 +14,8 @@ use super::{
     shard_load::{Leftovers, ShardLoad, without_idle_domains},
     tools::Toolset,
 };
+use crate::logical::{read_only, session::Session};
 use crate::server_dump::{environment::StartupSettings, views::resolve_placeholders};
-use crate::{logical::session::Session, read_only};
 use shardline_admin::{
     dialect::Dialect,
     error::OperationError,

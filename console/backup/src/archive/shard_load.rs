@@ -16,7 +16,10 @@ use super::{
     replay_script,
     tools::{Tool, Toolset},
 };
-use crate::{logical::session::Session, read_only, server_dump::block_on};
+use crate::{
+    logical::{read_only, session::Session},
+    server_dump::block_on,
+};
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
 use shardline_model::{catalog::ServerAddress, id::ShardId, sql::quote_string};

@@ -18,6 +18,7 @@ use super::{
     manifest::{Manifest, TableEntry},
     merge_tables, orphans,
     progress::Progress,
+    read_only,
     replace::{self, Replacement},
     server_settings::stopword_notes,
     session::{Login, Session},
@@ -26,7 +27,6 @@ use super::{
     target::Target,
     zones,
 };
-use crate::read_only;
 use crate::{empty_geometry, engines::needs_ascending_ids};
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;

@@ -4,7 +4,7 @@ use super::{
     mismatched_keys, programs,
     source::{Source, texts},
 };
-use crate::{engines::needs_ascending_ids, read_only};
+use crate::{engines::needs_ascending_ids, logical::read_only};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
 use shardline_codec::definition::TableSchema;

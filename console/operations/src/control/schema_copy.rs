@@ -5,9 +5,9 @@ use shardline_admin::{error::OperationError, server::Server};
 use shardline_backup::logical::{
     manifest::DefinitionEntry,
     objects::{self, KINDS, list_sql},
+    read_only,
     session::Session,
 };
-use shardline_backup::read_only;
 use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, TableKind},

@@ -1,6 +1,6 @@
 //! MySQL's `READ ONLY` option of a database. A copy gets it last, since it rejects rows and DDL.
 
-use crate::logical::session::Session;
+use super::session::Session;
 use shardline_admin::error::OperationError;
 use shardline_model::sql::quote_identifier;
 
