@@ -258,8 +258,12 @@ impl Catalog {
 
     /// Whether a move, a reshard or a schema change is copying rows of the table.
     pub fn is_moving(&self, table: &Table) -> bool {
+        self.has_unowned_rows(table) || self.shadow_of(table.id).is_some()
+    }
+
+    /// Whether a shard may have copies of rows that another owns, during a move or a reshard.
+    pub fn has_unowned_rows(&self, table: &Table) -> bool {
         self.reshard_of(table.id).is_some()
-            || self.shadow_of(table.id).is_some()
             || table.sharding().is_some_and(|own| self.move_of_group(own.group).is_some())
     }
 

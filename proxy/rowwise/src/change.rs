@@ -344,7 +344,7 @@ impl<H: Host> Run<'_, H> {
 
     async fn write_delete(&mut self, info: &TableInfo, rows: &[&Row]) -> Result<u64, H::Failure> {
         let condition = info.locate(rows);
-        let sql = format!("DELETE FROM {} WHERE {condition}{}", info.name, info.limit());
+        let sql = info.delete_sql(self.catalog, &condition) + info.limit();
         let affected = self.host.write(sql.as_bytes()).await?.affected;
         if affected < rows.len() as u64 {
             return Err(info.row_not_found().into());
@@ -444,6 +444,10 @@ impl<H: Host> Run<'_, H> {
         let written = self.host.write(&sql).await;
         if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == DUPLICATE) {
             self.check_restricted(info, old, &assigned).await?;
+            // The statement itself skips a duplicate of an owned row.
+            if self.ignores && self.catalog.has_unowned_rows(&info.table) {
+                return Err(info.key_taken_by_copy().into());
+            }
         }
         let outcome = written?;
         if outcome.counts.is_some_and(|(matched, _)| matched == 0) {

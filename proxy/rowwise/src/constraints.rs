@@ -302,7 +302,8 @@ impl<H: Host> Run<'_, H> {
         child: &TableInfo,
         condition: &str,
     ) -> Result<(), H::Failure> {
-        let delete = |condition: &str| format!("DELETE FROM {} WHERE {condition}", child.name);
+        let catalog = self.catalog;
+        let delete = |condition: &str| child.delete_sql(catalog, condition);
         if child.children.is_empty() {
             return self.host.write(delete(condition).as_bytes()).await.map(drop);
         }

@@ -88,7 +88,7 @@ pub fn of_statement(
             WriteBody::Insert(_) | WriteBody::Change(_) => None,
         };
         effects.deletes_by_recomputed_values = matches!(body, WriteBody::Change(change)
-            if old_values::would_break_index(change, catalog, view.sql_mode)
+            if old_values::needs_stored_values(change, catalog, view.sql_mode)
                 || change.targets.iter().any(|it| old_values::may_break_replay(it, view.sql_mode)));
         effects.recomputes_if_staged =
             inserted.is_none_or(|it| old_values::are_read(it, sql, view.sql_mode));

@@ -229,7 +229,8 @@ impl<H: Host> Run<'_, H> {
         row: &mut NewRow,
     ) -> Result<(Outcome, bool), H::Failure> {
         let is_upsert = insert.replaces || !insert.on_duplicate.is_empty();
-        let keys = if is_upsert { self.unique_keys(info) } else { Vec::new() };
+        let may_ignore_copy = self.ignores && self.catalog.has_unowned_rows(&info.table);
+        let keys = if is_upsert || may_ignore_copy { self.unique_keys(info) } else { Vec::new() };
         let mut wanted = info.used(true, RowEvent::Insert);
         wanted.extend(
             info.locator
@@ -259,7 +260,7 @@ impl<H: Host> Run<'_, H> {
         clocks.retain(|at| !assigned.contains(at));
         let mut replaced = 0;
         for is_retry in [false, true] {
-            while let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
+            while is_upsert && let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
                 if !insert.replaces {
                     return Ok((self.update_duplicate(insert, info, &old, row).await?, false));
                 }
@@ -276,6 +277,13 @@ impl<H: Host> Run<'_, H> {
             if is_duplicate && is_upsert && !is_retry {
                 self.host.end_savepoint(true).await?;
                 continue;
+            }
+            if may_ignore_copy
+                && is_duplicate
+                && done.is_err()
+                && self.conflict(info, &keys, row, true).await?.is_none()
+            {
+                return Err(info.key_taken_by_copy().into());
             }
             let Some((outcome, Some(mut new))) = self.end_row(done).await? else { break };
             self.return_row(info, Some(&new)).await?;

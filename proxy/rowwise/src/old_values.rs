@@ -67,15 +67,22 @@ pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
     format!("NOT({})", equal.chain(["TRUE".to_owned()]).collect::<Vec<_>>().join(" AND "))
 }
 
-/// Whether a DELETE would test recomputed values, and the maintenance of a global index stored ones.
-pub(crate) fn would_break_index(change: &Change, catalog: &Catalog, mode: SqlMode) -> bool {
+/// Whether a DELETE would test recomputed values, although a global index or an ownership filter needs stored ones.
+pub(crate) fn needs_stored_values(change: &Change, catalog: &Catalog, mode: SqlMode) -> bool {
     mode.is_mariadb()
         && !change.reads_others
         && change.targets.iter().any(|target| {
+            let table = &target.table;
+            let is_indexed = are_read(table, &change.selection, mode)
+                && catalog.global_indexes_of(table.id).next().is_some();
             target.assignments.is_empty()
-                && are_read(&target.table, &change.selection, mode)
-                && catalog.global_indexes_of(target.table.id).next().is_some()
+                && (is_indexed || is_filtered_by_generated_key(table, catalog))
         })
+}
+
+/// Whether the table's ownership filter reads a column that another session may compute differently.
+pub(crate) fn is_filtered_by_generated_key(table: &Table, catalog: &Catalog) -> bool {
+    table.depends_on_session() && table.has_generated_shard_key() && catalog.has_unowned_rows(table)
 }
 
 /// Whether a replica would look for a target's rows by the values that this session computes. It compares whole
@@ -140,9 +147,10 @@ fn is_generated(table: &Table, name: &str) -> bool {
 }
 
 fn has_generated_index(table: &Table, catalog: &Catalog) -> bool {
-    catalog
-        .global_indexes_of(table.id)
-        .any(|index| index.columns.iter().any(|it| is_generated(table, it)))
+    // After a reshard, an index may keep a former shard key.
+    let mut columns =
+        catalog.global_indexes_of(table.id).flat_map(|it| it.columns.iter().chain(&it.kept));
+    columns.any(|it| is_generated(table, it))
 }
 
 impl<H: Host> Run<'_, H> {
@@ -213,7 +221,7 @@ impl<H: Host> Run<'_, H> {
             }
             let info = self.info(&target.table);
             let prefix = column_prefix(&info, target);
-            if would_break_index(change, self.catalog, self.settings.mode) {
+            if needs_stored_values(change, self.catalog, self.settings.mode) {
                 if self.ignores || self.returning.is_some() || !change.order_and_limit.is_empty() {
                     return Ok(None);
                 }

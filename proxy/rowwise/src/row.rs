@@ -1,5 +1,6 @@
 //! Reading and identifying the rows of a table.
 
+use crate::old_values::is_filtered_by_generated_key;
 use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
 use shardline_codec::ColumnCodec;
@@ -282,6 +283,23 @@ impl TableInfo {
             format!("({})", known.map(equal).collect::<Vec<_>>().join(" AND "))
         };
         rows.iter().map(one).collect::<Vec<_>>().join(" OR ")
+    }
+
+    /// Deletes the rows that match. In the multiple-table form, MariaDB tests stored generated values.
+    pub(crate) fn delete_sql(&self, catalog: &Catalog, condition: &str) -> String {
+        match self.has_primary_key() && is_filtered_by_generated_key(&self.table, catalog) {
+            true => format!("DELETE {0} FROM {0} WHERE {condition}", self.name),
+            false => format!("DELETE FROM {} WHERE {condition}", self.name),
+        }
+    }
+
+    /// The error for a duplicate that IGNORE must not skip, because it is only a shard's unowned row.
+    pub(crate) fn key_taken_by_copy(&self) -> SqlError {
+        SqlError::internal(format!(
+            "a key of '{}' is still taken by a copy that a move has made; retry the transaction, \
+             or wait for the job",
+            self.table.name
+        ))
     }
 
     /// The error for a locked row that a statement has not found again.

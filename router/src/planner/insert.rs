@@ -155,6 +155,17 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     let is_upsert = context.is_indexed(Some(&table)) && handles_duplicates(pieces);
     // A generated id conflicts with no row, so an upsert with one is about another key.
     let names_id = |id| listed_columns(&head, &table).is_ok_and(|listed| listed.contains(&id));
+    // A shard would take its copy of another shard's row for the duplicate, and the write would be lost.
+    let may_meet_copy = context.catalog.has_unowned_rows(&table)
+        && handles_duplicates(pieces)
+        && (is_upsert
+            || (table.relies_on_generated_ids() && table.auto_increment.is_some_and(names_id)));
+    if may_meet_copy {
+        let refusal =
+            Refusal::not_supported("the table's rows are being moved", "simplify the syntax");
+        let form = rehearsed(context, &table, traits, only_generated, &refusal)?;
+        return Ok(PlanForm::StagedWrite(Box::new(form)));
+    }
     let upsert = (is_upsert && table.auto_increment.is_none_or(names_id))
         .then(|| UpsertForm::of(pieces, context.catalog, &table))
         .flatten();

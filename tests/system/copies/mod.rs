@@ -28,6 +28,7 @@ mod server_settings;
 mod statements;
 mod stopwords;
 mod typed_values;
+mod unowned_rows;
 mod unprinted_attributes;
 mod unprinted_definitions;
 mod virtual_indexes;

@@ -88,6 +88,13 @@ impl Batch {
         Ok(())
     }
 
+    /// The statement that deletes the rows to overwrite, if they have [`Self::keys`]. MariaDB's REPLACE
+    /// keeps a generated value that differs only by its time zone.
+    pub(super) fn delete_copies(&self, outcome: &RowDelta) -> Option<Vec<u8>> {
+        let head = || format!("DELETE FROM {} WHERE ", full_name(&outcome.table));
+        (self.replaces && !self.keys.is_empty()).then(|| [head().as_bytes(), &self.keys].concat())
+    }
+
     /// Whether the batch has reached its row limit.
     pub(super) fn is_full(&self, step: RowChangeKind) -> bool {
         step == RowChangeKind::Gone && self.rows >= DELETED_MAX

@@ -14,7 +14,9 @@ impl MovedKeys {
     pub(super) fn new(delta: &RowDelta, catalog: &Catalog) -> Self {
         // REPLACE would also delete the rows that conflict on another unique key.
         let has_copies = catalog.table_by_id(delta.id).is_some_and(|table| {
-            delta.moves && table.unique_keys.len() == 1 && catalog.is_moving(table)
+            (delta.moves || delta.replaces())
+                && table.unique_keys.len() == 1
+                && catalog.has_unowned_rows(table)
         });
         Self(has_copies.then(HashSet::new))
     }

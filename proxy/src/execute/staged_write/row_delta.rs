@@ -258,7 +258,7 @@ impl Executor {
         }
         let replaces = batches.values().any(|batch| batch.replaces);
         let mut expected = Vec::with_capacity(batches.len());
-        let mut parts = Vec::with_capacity(batches.len());
+        let (mut parts, mut deletes) = (Vec::with_capacity(batches.len()), Vec::new());
         for (shard, batch) in batches {
             self.written.note(shard, writing.note)?;
             if !batch.keys.is_empty() {
@@ -268,8 +268,14 @@ impl Executor {
                     &ReplacedRows::new(outcome.table.clone(), keys, &self.state),
                 );
             }
+            deletes.extend(batch.delete_copies(outcome).map(|sql| ShardStatement { shard, sql }));
             expected.push(batch.rows);
             parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
+        }
+        if !deletes.is_empty() {
+            let write = Write::of_rows(deletes);
+            Box::pin(self.write_parts(&write, |shard| writing.steps.undone(shard))).await?;
+            writing.steps.wrote(&write);
         }
         let write = Write::of_rows(parts);
         let done = self.write_parts(&write, |shard| writing.steps.undone(shard)).await;

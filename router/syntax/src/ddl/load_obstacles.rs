@@ -149,7 +149,8 @@ impl<'a> ShownTable<'a> {
         let text =
             timestamps.fold(self.text[span].to_owned(), |text, it| text.replace(&seconds(it), "0"));
         let mut read = self.columns().filter(|it| reads_value(&text, &it.name));
-        ["from_unixtime(", "unix_timestamp("].iter().any(|it| text.contains(it))
+        is_timestamp(column)
+            || ["from_unixtime(", "unix_timestamp("].iter().any(|it| text.contains(it))
             || read.any(|it| is_timestamp(it) || self.is_virtual_in_zone(it, depth - 1))
     }
 
