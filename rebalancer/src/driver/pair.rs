@@ -228,10 +228,14 @@ impl ShardPair {
         Ok(())
     }
 
-    /// Deletes the unowned rows on one side, and the move's state on both.
-    pub(super) async fn clear(&mut self, side: Side) -> Result<(), MoveError> {
+    /// Deletes the unowned rows on one side.
+    pub(super) async fn purge(&mut self, side: Side) -> Result<(), MoveError> {
         self.mover.purge(side).await?;
-        point("move.purged").await?;
+        point("move.purged").await
+    }
+
+    /// Deletes the move's state on both sides.
+    pub(super) async fn forget(&mut self) -> Result<(), MoveError> {
         self.mover.forget().await?;
         point("move.forgotten").await
     }

@@ -23,11 +23,13 @@ use shardline_model::{
 };
 use shardline_repair::lost_commits::Stage;
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
 
+/// InnoDB refreshes its list of transactions only after 100 ms without a query of it.
+const TRANSACTION_LIST_CACHE: Duration = Duration::from_millis(110);
 /// Polling interval of a waiting transfer.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Initial backoff after an aborted cutover; it doubles up to `BACK_OFF_MAX`.
@@ -325,7 +327,8 @@ impl TransferRun {
     }
 
     /// Purges unowned rows. First waits for open transactions on the owners, whose snapshots may
-    /// predate the cutover.
+    /// predate the cutover. Then waits for those whose snapshots still have the purged rows, because
+    /// the ownership filters end with the transfer.
     async fn clear(&mut self, one: &Transfer, side: Side) -> Result<(), MoveError> {
         if one.owned_since > Epoch(0) {
             let mut seen = BTreeSet::new();
@@ -337,7 +340,21 @@ impl TransferRun {
                 }
             }
         }
-        try_join_all(self.pairs.iter_mut().map(|pair| pair.clear(side))).await?;
+        try_join_all(self.pairs.iter_mut().map(|pair| pair.purge(side))).await?;
+
+        let mut purged = BTreeMap::new();
+        for pair in &self.pairs {
+            if side == Side::Source {
+                purged.insert(pair.source, &pair.mover);
+            } else if pair.mover.is_prepared().await? {
+                purged.insert(pair.target, &pair.mover);
+            }
+        }
+        // The list must not be the one that was cached before the purge.
+        tokio::time::sleep(TRANSACTION_LIST_CACHE).await;
+        try_join_all(purged.values().map(|mover| mover.wait_for_open_transactions(side))).await?;
+
+        try_join_all(self.pairs.iter_mut().map(ShardPair::forget)).await?;
         self.set(one, None).await;
         Ok(())
     }

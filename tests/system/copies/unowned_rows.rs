@@ -1,9 +1,10 @@
 //! Writes to a table whose shards have copies of each other's rows, compared with a single table.
 
 use crate::operations::{ends_with, json};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use mysql_async::Conn;
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
+use std::time::Duration;
 
 /// How the copies come about. Each job waits in a state that has them.
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +100,34 @@ async fn upserts(id: &str, job: Job) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upsert_changes_the_row_and_not_its_copy() -> Result<()> {
     upserts("INT", Job::Reshard).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_from_before_the_purge_has_each_row_once() -> Result<()> {
+    let mut pair = Pair::start("id INT PRIMARY KEY, k INT", Job::Move("ready")).await?;
+    let (cluster, client) = (&pair.cluster, &mut pair.clients[0]);
+    let count = "SELECT COUNT(*) FROM d.t";
+    sql::run(client, &["BEGIN"]).await?;
+    assert_eq!(sql::value(client, count).await?, "20");
+    let owned = sql::value(&mut cluster.connect_shard("s1").await?, count).await?.parse::<u32>()?;
+
+    ends_with(cluster, 0, &["rebalance", "cancel", &pair.job, "--no-wait", "--yes"]).await?;
+    wait::until("the copies are purged", HANG, async || {
+        let left = sql::value(&mut cluster.connect_shard("s2").await?, count).await?;
+        ensure!(left.parse::<u32>()? + owned == 20);
+        Ok(())
+    })
+    .await?;
+    for _ in 0..20 {
+        assert_eq!(sql::value(client, count).await?, "20");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    sql::run(client, &["COMMIT"]).await?;
+    wait::until("the job ends", HANG, async || {
+        ensure!(cluster.catalog().await?.moves.is_empty());
+        Ok(())
+    })
+    .await
 }
 
 mod slow {

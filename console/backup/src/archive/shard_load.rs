@@ -121,7 +121,10 @@ impl ShardLoad {
         }
         let mut repartitioned = BTreeSet::new();
         if form == DumpFormat::Statements {
-            repartitioned.extend(find_limited_history(&self.address, &self.account)?);
+            match find_limited_history(&self.address, &self.account) {
+                Ok(tables) => repartitioned.extend(tables),
+                Err(error) => tracing::error!(%error, "cannot check the history partitions"),
+            }
         }
         Ok(Leftovers {
             repartitioned,
