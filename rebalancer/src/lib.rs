@@ -26,6 +26,7 @@ mod dispatch;
 mod estimate;
 mod in_flight;
 mod lock_retry;
+mod open_transactions;
 
 mod parameters;
 pub mod progress;

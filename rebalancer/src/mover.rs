@@ -437,7 +437,7 @@ impl Mover {
     /// # Errors
     /// The server cannot be queried.
     pub async fn wait_for_open_transactions(&self, side: Side) -> Result<(), MoveError> {
-        self.session(side).await?.wait_for_open_transactions().await
+        crate::open_transactions::wait(&mut self.session(side).await?).await
     }
 
     /// Deletes the moving rows from the server that does not own them. Safe to retry.

@@ -12,11 +12,7 @@ use shardline_mysql::{
     account::Endpoint,
     connection::{Connection, NextRow, QueryResult},
 };
-use std::{collections::BTreeSet, time::Duration};
 
-/// Polling interval for open transactions. InnoDB keeps returning its cached list for as long as
-/// queries are less than 100 ms apart.
-const POLL_INTERVAL: Duration = Duration::from_millis(700);
 const SETTINGS: &str = "configuring the session";
 
 /// Settings for sessions that write rows. The SQL mode is not strict, because existing rows may
@@ -135,20 +131,6 @@ impl Session {
         table: &str,
     ) -> Result<TableSchema, MoveError> {
         read_table(self, database, table).await.map_err(unreadable)
-    }
-
-    /// Waits until all transactions that are open on the server now have ended.
-    pub(crate) async fn wait_for_open_transactions(&mut self) -> Result<(), MoveError> {
-        const OPEN: &str = "SELECT trx_id, trx_started FROM information_schema.innodb_trx";
-        let mut open = None;
-        loop {
-            let rows = self.one("listing open transactions", OPEN).await?.rows;
-            let now: BTreeSet<_> = rows.into_iter().collect();
-            if open.get_or_insert_with(|| now.clone()).is_disjoint(&now) {
-                return Ok(());
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
     }
 
     pub(crate) fn family(&self) -> Family {

@@ -29,7 +29,9 @@ pub fn of_statement(
     let tables = written.iter().filter_map(|name| catalog.table(&name.database, &name.table));
     let has_index = tables.clone().any(|it| catalog.unique_global_indexes(it.id).next().is_some());
     let has_row_id = tables.clone().any(|it| needs_column_list(it, view.sql_mode));
+    let has_copies = tables.clone().any(|it| catalog.has_unowned_rows(it));
     if (has_index && changes_unique_keys_in_order(sql, view, catalog))
+        || (has_copies && returns_upserted_rows(sql, view, catalog))
         || (has_row_id && inserts_without_columns(sql, view.sql_mode))
     {
         return Some(WriteEffects { fires_in_proxy: true, ..WriteEffects::default() });
@@ -117,6 +119,21 @@ fn inserts_without_columns(sql: &[u8], mode: SqlMode) -> bool {
     let first =
         (1..tokens.len()).find(|at| is_any(*at, &sources) || is_any(*at, &["SET"]) || is_list(*at));
     is_any(0, &["INSERT", "REPLACE"]) && first.is_some_and(|at| is_any(at, &sources[..2]))
+}
+
+/// Whether it is an upsert with RETURNING whose duplicate may be on another shard. During a move that
+/// needs a staged write, which returns no rows.
+fn returns_upserted_rows(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> bool {
+    let returns = sql.windows(9).any(|word| word.eq_ignore_ascii_case(b"RETURNING"));
+    let statement = returns.then(|| WriteStatement::of(sql, view, catalog)).flatten();
+    let Some(WriteStatement { ignores, returning: Some(_), body: WriteBody::Insert(insert) }) =
+        statement
+    else {
+        return false;
+    };
+    let table = &insert.table;
+    (ignores || insert.replaces || !insert.on_duplicate.is_empty())
+        && (table.relies_on_generated_ids() || catalog.global_indexes_of(table.id).next().is_some())
 }
 
 fn changes_unique_keys_in_order(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> bool {

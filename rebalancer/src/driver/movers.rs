@@ -125,7 +125,7 @@ impl PairBuilder<'_> {
         let mut pairs = Vec::with_capacity(all.len());
         let mut checked = BTreeSet::new();
         for (source, target) in all {
-            // Another pair may already have brought it rows.
+            // Another pair may already have copied rows to this shard.
             let expected = checked.insert(source).then(|| ExpectedRows {
                 table: quote_qualified(&table.database, &table.name),
                 condition: format!("{} OR {}", from.sql(source), to.sql(source)),

@@ -28,8 +28,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// InnoDB refreshes its list of transactions only after 100 ms without a query of it.
-const TRANSACTION_LIST_CACHE: Duration = Duration::from_millis(110);
 /// Polling interval of a waiting transfer.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Initial backoff after an aborted cutover; it doubles up to `BACK_OFF_MAX`.
@@ -350,8 +348,6 @@ impl TransferRun {
                 purged.insert(pair.target, &pair.mover);
             }
         }
-        // The list must not be the one that was cached before the purge.
-        tokio::time::sleep(TRANSACTION_LIST_CACHE).await;
         try_join_all(purged.values().map(|mover| mover.wait_for_open_transactions(side))).await?;
 
         try_join_all(self.pairs.iter_mut().map(ShardPair::forget)).await?;

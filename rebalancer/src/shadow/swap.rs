@@ -1,6 +1,6 @@
 //! The steps of a schema change's cutover on one shard.
 
-use super::{ShardLink, foreign_keys::Incoming, replay::SIDE};
+use super::{ShardLink, compare::key_text, foreign_keys::Incoming, replay::SIDE, sql::CopySql};
 use crate::{
     MoveError,
     cutover_preparation::Anchors,
@@ -155,7 +155,7 @@ impl ShardLink {
     /// Waits until all transactions that are open now have ended.
     pub(crate) async fn wait_for_open_transactions(&mut self) -> Result<(), MoveError> {
         let mut session = self.take_session().await?;
-        session.wait_for_open_transactions().await?;
+        crate::open_transactions::wait(&mut session).await?;
         self.session = Some(session);
         Ok(())
     }
@@ -178,6 +178,29 @@ impl ShardLink {
             {
                 let sql = format!("ALTER TABLE {} AUTO_INCREMENT = {next}", replay.sql.target);
                 session.change_schema(WHAT, &sql).await?;
+            }
+        }
+        self.session = Some(session);
+        Ok(())
+    }
+
+    /// Fails if a revert would restore the dropped AUTO_INCREMENT `column` with a row that never had
+    /// a value in it.
+    pub(crate) async fn check_reverted_ids(&mut self, column: &str) -> Result<(), MoveError> {
+        let (Some(mut session), Some(replay)) = (self.session.take(), &self.replay) else {
+            return Err(MoveError::Stopped);
+        };
+        let CopySql { target, mapping, conversion, .. } = &replay.sql;
+        if mapping.kept.iter().any(|it| it == column) {
+            let key = key_text(conversion.identity.iter().map(|it| &it.target), "s");
+            let quoted = quote_identifier(column);
+            let sql = format!("SELECT {key} FROM {target} AS s WHERE {quoted} = 0 LIMIT 1");
+            if let Some(key) = session.one(WHAT, &sql).await?.text(0) {
+                let reason = format!(
+                    "row {key} has no value for the dropped AUTO_INCREMENT column '{column}'; delete \
+                     the row and resume the job, or finish the job and add the column again"
+                );
+                return Err(MoveError::Row { table: self.job.table.name.clone(), reason });
             }
         }
         self.session = Some(session);

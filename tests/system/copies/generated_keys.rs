@@ -57,11 +57,44 @@ async fn moves_keep_the_rows_of_a_shard_key_from_another_time_zone() -> Result<(
 
     let virtual_key = format!("CREATE TABLE d.v ({COLUMNS} VIRTUAL) SHARD BY HASH (day)");
     assert_eq!(sql::error_of(&mut client, &virtual_key).await?, 1235);
+    let with_key = |expression: &str| {
+        format!(
+            "CREATE TABLE d.w (id INT PRIMARY KEY, day DATE, k VARCHAR(20) AS ({expression}) VIRTUAL) \
+             SHARD BY HASH (k)"
+        )
+    };
+    for expression in ["DAYNAME(day)", "DATE_FORMAT(day, '%b')", "WEEK(GREATEST(day, day))"] {
+        assert_eq!(sql::error_of(&mut client, &with_key(expression)).await?, 1235, "{expression}");
+    }
+    sql::run(&mut client, &[with_key("WEEK(day, 3) + DAYOFWEEK(day)")]).await?;
     Ok(())
 }
 
 mod slow {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_revert_invents_no_value_for_a_dropped_auto_increment_column() -> Result<()> {
+        let (cluster, mut client) = start("").await?;
+        let changes = [
+            "CREATE TABLE d.a (id INT PRIMARY KEY, n INT AUTO_INCREMENT, KEY (n)) SHARD BY HASH (id)",
+            "INSERT INTO d.a VALUES (1, 7), (2, 8)",
+            "ALTER TABLE d.a DROP n, MODIFY id BIGINT ASYNC",
+        ];
+        sql::run(&mut client, &changes).await?;
+        let job = last_job(&mut client).await?;
+        ends_with(&cluster, 0, &["job", "wait", &job]).await?;
+        sql::run(&mut client, &["INSERT INTO d.a VALUES (3)"]).await?;
+        let failed = ends_with(&cluster, 1, &["rebalance", "rollback", &job, "--yes"]).await?;
+        assert!(format!("{failed:?}").contains("row id=3 has no value"), "{failed:?}");
+
+        sql::run(&mut client, &["DELETE FROM d.a WHERE id = 3"]).await?;
+        ends_with(&cluster, 0, &["rebalance", "resume", &job]).await?;
+        ends_with(&cluster, 0, &["job", "wait", &job]).await?;
+        let rows = sql::rows(&mut client, "SELECT * FROM d.a ORDER BY id").await?;
+        assert_eq!(rows, [["1", "7"], ["2", "8"]]);
+        Ok(())
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn auto_increment_continues_after_all_ids_when_a_revert_gives_it_back() -> Result<()> {

@@ -102,12 +102,21 @@ async fn an_upsert_changes_the_row_and_not_its_copy() -> Result<()> {
     upserts("INT", Job::Reshard).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_from_before_the_purge_has_each_row_once() -> Result<()> {
+/// Reads from one snapshot while a job is cancelled. The transaction runs `meanwhile` after the purge.
+async fn read_across_purge(meanwhile: &str, is_polled: bool) -> Result<()> {
     let mut pair = Pair::start("id INT PRIMARY KEY, k INT", Job::Move("ready")).await?;
     let (cluster, client) = (&pair.cluster, &mut pair.clients[0]);
     let count = "SELECT COUNT(*) FROM d.t";
-    sql::run(client, &["BEGIN"]).await?;
+    // This keeps InnoDB's cached list of transactions from before the snapshot.
+    let mut monitor = cluster.connect_shard("s2").await?;
+    let list = "SELECT COUNT(*) FROM information_schema.innodb_trx";
+    sql::run(&mut monitor, &[list]).await?;
+    let monitor = tokio::spawn(async move {
+        while is_polled && sql::run(&mut monitor, &[list]).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    });
+    sql::run(client, &["CREATE TABLE log (id INT PRIMARY KEY) SINGLE ON s2", "BEGIN"]).await?;
     assert_eq!(sql::value(client, count).await?, "20");
     let owned = sql::value(&mut cluster.connect_shard("s1").await?, count).await?.parse::<u32>()?;
 
@@ -118,11 +127,15 @@ async fn a_snapshot_from_before_the_purge_has_each_row_once() -> Result<()> {
         Ok(())
     })
     .await?;
-    for _ in 0..20 {
+    for turn in 0..40 {
+        if turn == 10 {
+            sql::run(client, &[meanwhile]).await?;
+        }
         assert_eq!(sql::value(client, count).await?, "20");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     sql::run(client, &["COMMIT"]).await?;
+    monitor.abort();
     wait::until("the job ends", HANG, async || {
         ensure!(cluster.catalog().await?.moves.is_empty());
         Ok(())
@@ -130,8 +143,38 @@ async fn a_snapshot_from_before_the_purge_has_each_row_once() -> Result<()> {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_from_before_the_purge_has_each_row_once() -> Result<()> {
+    // The first write changes the transaction's id.
+    read_across_purge("INSERT INTO log VALUES (1)", false).await
+}
+
 mod slow {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stale_list_of_transactions_does_not_end_a_job() -> Result<()> {
+        read_across_purge("DO 1", true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_upserts_return_their_rows_during_a_move() -> Result<()> {
+        let job = Job::Move("ready");
+        let mut pair = Pair::start("id INT AUTO_INCREMENT PRIMARY KEY, k INT", job).await?;
+        for id in 1..=20 {
+            for statement in [
+                "REPLACE INTO t (id, k, v) VALUES (#, # * 3, 0) RETURNING id, v",
+                "INSERT INTO t (id, k) VALUES (#, 1) ON DUPLICATE KEY UPDATE n = n + 1 RETURNING k, n",
+                "REPLACE INTO t (id, k, v) VALUES (# + 100, #, 1) RETURNING id, k",
+            ] {
+                let statement = statement.replace('#', &id.to_string());
+                let [sharded, plain] = &mut pair.clients;
+                let expected = sql::rows(plain, &statement).await?;
+                assert_eq!(sql::rows(sharded, &statement).await?, expected, "{statement}");
+            }
+        }
+        pair.end(job).await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn upserts_during_moves_change_the_rows() -> Result<()> {

@@ -206,6 +206,7 @@ impl ShadowRun {
         let is_lost = catalog.table_by_id(table).is_some_and(|it| it.auto_increment.is_none());
         let Some(column) = column.filter(|_| is_lost) else { return Ok(()) };
 
+        all(join_all(self.links.iter_mut().map(|it| it.check_reverted_ids(&column.name))).await)?;
         let reads = self.links.iter_mut().map(|link| link.highest_reverted_id(&column.name));
         let highest = all(join_all(reads).await)?.into_iter().max().unwrap_or(0);
         let advanced = self.driver.meta.reserve(table, 0, Some(highest.saturating_add(1))).await;
