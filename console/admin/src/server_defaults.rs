@@ -31,9 +31,14 @@ const MYSQL_SESSION_VARIABLES: &str = "SELECT variable_name FROM performance_sch
 /// A query fails.
 pub async fn read(server: &mut Server) -> Result<ResultSettings, OperationError> {
     let is_mariadb = server.texts("SELECT VERSION()").await?.concat().concat().contains("MariaDB");
-    let list = if is_mariadb { MARIADB_SESSION_VARIABLES } else { MYSQL_SESSION_VARIABLES };
-    // MySQL has no such list without its performance schema.
-    let mut names = server.texts(list).await.unwrap_or_default().concat();
+    let mut names = if is_mariadb {
+        server.texts(MARIADB_SESSION_VARIABLES).await?.concat()
+    } else if server.texts("SELECT @@performance_schema").await?.concat() == ["1"] {
+        server.texts(MYSQL_SESSION_VARIABLES).await?.concat()
+    } else {
+        // MySQL has no other list of them.
+        Vec::new()
+    };
     names.extend(DYNAMIC.into_iter().chain(STATIC).map(str::to_owned));
     names.retain(|it| !OF_ONE_SERVER.contains(&it.as_str()) && !it.starts_with("binlog_"));
 

@@ -244,12 +244,18 @@ impl RestoredState {
         let recomputed = self.leftovers.recomputed.iter().map(|table| {
             format!("the stored generated columns of {table} depend on the time zone, and may differ in rows that were written since the last dump from several zones, or not in the default one; check those rows, and update wrong ones in the application's zone")
         });
+        let unchecked = self.leftovers.unchecked.iter().map(|it| {
+            format!(
+                "cannot check {it}; run `shardline inspect data check` before you admit clients"
+            )
+        });
         options
             .into_iter()
             .chain(self.variables.iter().cloned())
             .chain(others)
             .chain(recomputed)
             .chain(self.leftovers.repartitioned.iter().map(|it| history_partitions_note(it)))
+            .chain(unchecked)
             .chain(self.blocked.iter().cloned())
             .chain(lifted)
             .collect()

@@ -82,14 +82,15 @@ pub fn check_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
 /// Like [`check_key`], for a table that does not have this shard key yet.
 ///
 /// # Errors
-/// Also if each time zone would give its rows another shard.
+/// Also if each session could give its rows another shard.
 pub fn check_new_key(key: &[impl AsRef<str>], text: &str) -> Result<(), SqlError> {
     let names = Vec::from_iter(key.iter().map(AsRef::as_ref));
-    let Some(name) = ShownTable::parse(text).zone_dependent_virtual_column(&names) else {
+    let Some(name) = ShownTable::parse(text).session_dependent_virtual_column(&names) else {
         return check_key(key, text);
     };
-    let reason =
-        format!("shard key column '{name}' is VIRTUAL, and depends on the session's time zone");
+    let reason = format!(
+        "shard key column '{name}' is VIRTUAL, and depends on a session variable such as time_zone"
+    );
     Err(SqlError::not_supported(reason, "use a STORED column"))
 }
 

@@ -93,9 +93,10 @@ pub(super) async fn check_virtual_indexes(
     let key = Vec::from_iter(spec.key_columns.iter().map(String::as_str));
     // A reshard is the way out.
     if let MovedRows::Units(_) = spec.units
-        && let Some(name) = ShownTable::parse(&schema.create).zone_dependent_virtual_column(&key)
+        && let Some(name) = ShownTable::parse(&schema.create).session_dependent_virtual_column(&key)
     {
-        let problem = format!("shard key column {name} is VIRTUAL, and depends on the time zone");
+        let problem =
+            format!("shard key column {name} is VIRTUAL, and depends on session variables");
         let advice = "reshard the table by a stored column";
         return Ok(Some(Finding::blocking("generated", full(spec, Side::Source), problem, advice)));
     }

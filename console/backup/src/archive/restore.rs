@@ -220,7 +220,8 @@ impl RecoveryPlan {
             server.run(&settings).await?;
         }
         let mut all = Leftovers::default();
-        for Leftovers { lifted, omitted, recomputed, repartitioned } in loaded {
+        for Leftovers { lifted, omitted, recomputed, repartitioned, unchecked } in loaded {
+            all.unchecked.extend(unchecked);
             all.repartitioned.extend(repartitioned);
             all.recomputed.extend(recomputed);
             all.lifted.extend(lifted);

@@ -63,6 +63,8 @@ pub struct Leftovers {
     pub recomputed: BTreeSet<String>,
     /// The tables whose history a dump has put into the first partition.
     pub repartitioned: BTreeSet<String>,
+    /// What could not be checked, each with the error.
+    pub unchecked: BTreeSet<String>,
 }
 
 pub(super) struct ShardLoad {
@@ -105,28 +107,34 @@ impl ShardLoad {
             }
         }
         let mut pending = locate(&self.address, &self.account, &lifted)?;
-        // The rows are recovered, whatever this finds.
-        match review_indexes(&self.address, &self.account) {
+
+        // The rows are recovered, whatever these checks find.
+        let (address, account) = (&self.address, &self.account);
+        let mut unchecked = BTreeSet::new();
+        let mut note = |what: &str, error: OperationError| {
+            unchecked
+                .insert(format!("{what} on {}: {error}", shardline_admin::server::place(address)));
+        };
+        match review_indexes(address, account) {
             Ok(indexes) => pending.extend(indexes),
-            Err(error) => {
-                tracing::error!(%error, "cannot check the indexes on virtual columns; create them again")
-            }
+            Err(error) => note("the indexes on virtual columns", error),
         }
         let mut recomputed = BTreeSet::new();
         if !route.stretches.is_empty() {
-            match find_recomputed(&self.address, &self.account) {
+            match find_recomputed(address, account) {
                 Ok(tables) => recomputed.extend(tables),
-                Err(error) => tracing::error!(%error, "cannot check the stored generated columns"),
+                Err(error) => note("the stored generated columns", error),
             }
         }
         let mut repartitioned = BTreeSet::new();
         if form == DumpFormat::Statements {
-            match find_limited_history(&self.address, &self.account) {
+            match find_limited_history(address, account) {
                 Ok(tables) => repartitioned.extend(tables),
-                Err(error) => tracing::error!(%error, "cannot check the history partitions"),
+                Err(error) => note("the history partitions", error),
             }
         }
         Ok(Leftovers {
+            unchecked,
             repartitioned,
             recomputed,
             lifted: pending.into_iter().collect(),

@@ -12,6 +12,26 @@ fn is_fulltext(element: &Element) -> bool {
     element.index().is_some_and(|it| it.kind == IndexKind::FullText)
 }
 
+/// Whether an expression, as the servers print it, reads `lc_time_names`, `default_week_format` or
+/// `block_encryption_mode`.
+fn reads_session_variable(expression: &str) -> bool {
+    const FUNCTIONS: [&str; 4] = ["dayname(", "monthname(", "aes_encrypt(", "aes_decrypt("];
+    const NAME_FORMATS: [&str; 4] = ["%a", "%b", "%M", "%W"];
+    let has_default_mode = |(at, call): (usize, &str)| {
+        let mut depth = 0;
+        let end = expression[at + call.len()..].chars().find(|it| {
+            depth += i32::from(*it == '(') - i32::from(*it == ')');
+            depth < 0 || (depth == 0 && *it == ',')
+        });
+        !expression[..at].ends_with(char::is_alphabetic) && end == Some(')')
+    };
+    FUNCTIONS.iter().any(|it| expression.contains(it))
+        || (expression.contains("date_format(")
+            && NAME_FORMATS.iter().any(|it| expression.contains(it)))
+        || expression.contains("@@default_week_format")
+        || expression.match_indices("week(").any(has_default_mode)
+}
+
 /// An enforced `CHECK` constraint whose result depends on the session's time zone.
 #[derive(Debug)]
 pub struct ZoneDependentCheck<'a> {
@@ -131,16 +151,16 @@ impl<'a> ShownTable<'a> {
         (create, Some(format!("RENAME TABLE {SHORT_NAME} TO {}", quote_identifier(table))))
     }
 
-    /// Returns one of these columns that is virtual, and has other values in other time zones.
-    pub fn zone_dependent_virtual_column<'n>(&self, names: &[&'n str]) -> Option<&'n str> {
+    /// Returns one of these columns that is virtual, and has other values in other sessions.
+    pub fn session_dependent_virtual_column<'n>(&self, names: &[&'n str]) -> Option<&'n str> {
         let is_it = |name: &&str| {
             let mut columns = self.columns().filter(|it| it.name.eq_ignore_ascii_case(name));
-            columns.any(|it| self.is_virtual_in_zone(it, self.elements.len()))
+            columns.any(|it| self.is_virtual_per_session(it, self.elements.len()))
         };
         names.iter().copied().find(is_it)
     }
 
-    fn is_virtual_in_zone(&self, column: &Column, depth: usize) -> bool {
+    fn is_virtual_per_session(&self, column: &Column, depth: usize) -> bool {
         let span = column.expression().filter(|_| depth > 0 && !column.has(&AttributeKind::Stored));
         let Some(span) = span else { return false };
         let is_timestamp = |it: &Column| it.type_name == "timestamp";
@@ -151,7 +171,8 @@ impl<'a> ShownTable<'a> {
         let mut read = self.columns().filter(|it| reads_value(&text, &it.name));
         is_timestamp(column)
             || ["from_unixtime(", "unix_timestamp("].iter().any(|it| text.contains(it))
-            || read.any(|it| is_timestamp(it) || self.is_virtual_in_zone(it, depth - 1))
+            || reads_session_variable(&text)
+            || read.any(|it| is_timestamp(it) || self.is_virtual_per_session(it, depth - 1))
     }
 
     /// Whether it has a full-text index.
@@ -247,7 +268,7 @@ mod tests {
              `fixed` int AS (year(`kept`)) VIRTUAL, `s` int AS (unix_timestamp(`at`)) VIRTUAL)",
         );
         let all = ["at", "day", "kept", "year", "fixed", "s"].into_iter();
-        let found = all.filter_map(|it| table.zone_dependent_virtual_column(&[it]));
+        let found = all.filter_map(|it| table.session_dependent_virtual_column(&[it]));
         assert_eq!(Vec::from_iter(found), ["day", "year"]);
     }
 

@@ -108,7 +108,7 @@ pub(super) async fn prepare(
     let key_columns: Vec<usize> = key_columns.filter_map(|it| new.column_index(&it.name)).collect();
     let shard_key: Vec<&str> =
         key_columns.iter().map(|at| &*definition.columns[*at].name).collect();
-    match before.zone_dependent_virtual_column(&old.key_column_names()) {
+    match before.session_dependent_virtual_column(&old.key_column_names()) {
         Some(_) => shardline_ddl::sharding::check_key(&shard_key, after.text)?,
         None => shardline_ddl::sharding::check_new_key(&shard_key, after.text)?,
     }
