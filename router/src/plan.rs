@@ -29,7 +29,7 @@ pub use session::{
 };
 pub use shardline_value::ColumnCodec;
 pub use staged_write::{
-    ConflictProbe, Conflicts, FilledIds, IndexLookup, KeyColumn, RowDelta, StagedWrite,
+    ConflictProbe, Conflicts, FilledIds, IdSource, IndexLookup, KeyColumn, RowDelta, StagedWrite,
 };
 pub use write::{AffectedRows, IndexMaintenance, IndexRows, UpsertAttempt, Write, WriteEffects};
 

@@ -204,6 +204,8 @@ fn family_arguments(programs: &ServerBinaries) -> Vec<String> {
             "--enforce-gtid-consistency=ON".to_owned(),
             "--skip-replica-start".to_owned(),
             "--mysqlx=OFF".to_owned(),
+            // As on MariaDB. The proxies have their own setting for clients.
+            "--local-infile=ON".to_owned(),
             // A shard has a globally unique key as a plain index. MySQL 8.0 lacks the option.
             "--loose-restrict-fk-on-non-standard-key=OFF".to_owned(),
         ];

@@ -331,9 +331,10 @@ impl SqlError {
     }
 }
 
-/// Errors about statements.
 const EXPLICIT_ID: &str = "this statement cannot check explicit values of column";
+const UNRESERVED_IDS: &str = "this cross-shard statement cannot generate the values of column";
 
+/// Errors about statements.
 impl SqlError {
     /// Converts a planner refusal, appending its hint to the message.
     pub fn refused(refusal: &Refusal) -> Self {
@@ -351,6 +352,16 @@ impl SqlError {
             format!("{EXPLICIT_ID} '{column}' across shards"),
             "omit the column or RETURNING",
         )
+    }
+
+    /// A staged write would generate ids that a single table's server may give to other rows.
+    pub fn unreserved_ids(column: &str) -> Self {
+        Self::not_supported(format!("{UNRESERVED_IDS} '{column}'"), "do not name that column")
+    }
+
+    /// Whether this is [`SqlError::unreserved_ids`].
+    pub fn is_unreserved_ids(&self) -> bool {
+        !self.is_from_server() && self.message.starts_with(UNRESERVED_IDS.as_bytes())
     }
 
     /// Whether this is [`SqlError::explicit_id`].

@@ -24,6 +24,7 @@ use crate::error::{
     failure::{BackendFailure, Failure, server_error},
 };
 use bytes::Bytes;
+use ids::Placeholders;
 use shardline_backend::{
     TextLimits,
     state::{SessionState, SqlLiteral},
@@ -48,6 +49,16 @@ struct StagedResponse {
     last_insert_id: Option<u64>,
 }
 
+impl StagedResponse {
+    /// Reports the id that replaced the first placeholder.
+    fn with_generated_id(mut self, id: Option<u64>) -> Self {
+        if let Some(id) = id {
+            (self.forwarded.end.last_insert_id, self.last_insert_id) = (id, Some(id));
+        }
+        self
+    }
+}
+
 /// The state of applying one staged write to the shards.
 struct StagedApply<'a> {
     plan: &'a StagedWrite,
@@ -55,6 +66,9 @@ struct StagedApply<'a> {
     steps: WriteSteps,
     /// Whether an upsert locks only rows that exist, and no gaps.
     is_optimistic: bool,
+    placeholders: Option<Placeholders>,
+    /// The first id that a server has generated for a placeholder.
+    first_id: Option<u64>,
 }
 
 /// The table on the compute node that has the rows of a plan's numbered outcome before the statement.
@@ -84,8 +98,14 @@ impl Executor {
             && !(run.traits.returns_rows
                 || run.traits.assigns_variables
                 || plan.compute.stays_home);
-        let attempt =
-            |is_optimistic| StagedApply { plan, note, steps: WriteSteps::new(own), is_optimistic };
+        let attempt = |is_optimistic| StagedApply {
+            plan,
+            note,
+            steps: WriteSteps::new(own),
+            is_optimistic,
+            placeholders: None,
+            first_id: None,
+        };
         self.allow_no_wait(own);
         let mut rehearsed =
             self.stage_and_apply(attempt(is_optimistic), &run, shards.clone()).await;
@@ -122,13 +142,13 @@ impl Executor {
             self.written.note(part.shard, applying.note)?;
         }
         let mut scratch = self.open_scratch(&plan.compute, shards).await?;
-        let rehearsed = self.stage_on(&mut scratch, &applying, run).await;
+        let rehearsed = self.stage_on(&mut scratch, &mut applying, run).await;
         let applied = match rehearsed {
             Ok(rehearsed) => {
                 let ResponseSummary { affected_rows, rows, .. } = rehearsed.forwarded.end;
                 self.apply_row_deltas(&mut applying, &mut scratch, affected_rows.max(rows))
                     .await
-                    .map(|()| rehearsed)
+                    .map(|()| rehearsed.with_generated_id(applying.first_id))
             }
             Err(failure) => Err(failure),
         };
@@ -151,7 +171,7 @@ impl Executor {
     async fn stage_on(
         &mut self,
         scratch: &mut ComputeConnection,
-        applying: &StagedApply<'_>,
+        applying: &mut StagedApply<'_>,
         run: &SingleRun<'_>,
     ) -> Result<StagedResponse, Failure> {
         let plan = applying.plan;
@@ -176,6 +196,7 @@ impl Executor {
         let outgoing = scratch.outgoing(&plan.compute, run.outgoing);
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.reserve_ids(scratch, plan, &run).await?;
+        applying.placeholders = Placeholders::of(plan, numbered.as_ref());
         // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "READ WRITE" } else { "READ ONLY" };
         scratch.defer_transaction(&self.staging_state()?, access)?;

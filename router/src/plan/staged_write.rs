@@ -119,7 +119,7 @@ pub struct KeyColumn {
     pub charset: Option<String>,
 }
 
-/// An AUTO_INCREMENT column that the cluster's sequence fills.
+/// The AUTO_INCREMENT column of a staged write's target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilledIds {
     /// The column name.
@@ -135,6 +135,28 @@ pub struct FilledIds {
     pub generates: bool,
     /// Explicit ids are refused.
     pub only_generated: bool,
-    /// Query for the next free id, if a server rather than the cluster generates the ids.
-    pub next: Option<ShardStatement>,
+    /// Where generated ids come from.
+    pub source: IdSource,
+}
+
+/// Where a staged write's generated ids come from. A single table's server cannot reserve ids: it may
+/// have given the next ones to a concurrent INSERT that has not stored its row yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IdSource {
+    /// The cluster's sequence.
+    Sequence,
+    /// The table's server, when it stores the rows. Until then they have placeholders, which the
+    /// statement cannot observe.
+    Server {
+        /// The compute node's query for the first placeholder.
+        first: String,
+    },
+    /// The ids after the table's last one. If other sessions may use the server's counter, a
+    /// statement that generates any must run row by row instead.
+    Counter {
+        /// Locks the last row, and returns the next id.
+        next: ShardStatement,
+        /// Whether every INSERT into the table is staged, and waits for that lock.
+        is_exclusive: bool,
+    },
 }

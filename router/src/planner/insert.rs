@@ -235,9 +235,11 @@ pub(crate) fn rehearsed(
     let pieces = context.pieces;
     let (statement, facts) = context.facts().map_err(|_| refusal.clone())?;
     context.check_tables(&statement, &facts)?;
+    let ignores_ids = !traits.returns_rows && ids::are_ignored(pieces, &statement, table);
+    let replaces = pieces.is_word(0, "REPLACE");
     let how = match handles_duplicates(pieces) {
-        true => WriteKind::Upsert { only_generated, replaces: pieces.is_word(0, "REPLACE") },
-        false => WriteKind::Insert { only_generated },
+        true => WriteKind::Upsert { only_generated, ignores_ids, replaces },
+        false => WriteKind::Insert { only_generated, ignores_ids },
     };
     let changed = vec![WriteTarget { table: table.clone(), how }];
     let reason = refusal.reason.clone();

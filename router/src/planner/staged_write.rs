@@ -17,8 +17,8 @@ use crate::{
     access_set::AccessSetForm,
     bind::{BoundStatement, primary_key, same_name},
     plan::{
-        FetchColumn, FilledIds, KeyColumn, Plan, Refusal, RowDelta, ShardStatement, StagedWrite,
-        StatementTraits, TableName,
+        FetchColumn, FilledIds, IdSource, KeyColumn, Plan, Refusal, RowDelta, ShardStatement,
+        StagedWrite, StatementTraits, TableName,
     },
     route::Values,
     splice::utf8_literal,
@@ -27,7 +27,7 @@ use crate::{
 use conflicts::ConflictsForm;
 use index::TargetIndex;
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, Column, Table, TableKind},
     id::ShardId,
     predicate,
     sql::quote_identifier,
@@ -68,11 +68,15 @@ pub(crate) enum WriteKind {
     Insert {
         /// Whether explicit ids are refused.
         only_generated: bool,
+        /// Whether the statement neither gives nor reads an id.
+        ignores_ids: bool,
     },
     /// INSERT that handles duplicate keys: REPLACE, IGNORE or ON DUPLICATE KEY UPDATE.
     Upsert {
         /// Whether explicit ids are refused.
         only_generated: bool,
+        /// Whether the statement neither gives nor reads an id.
+        ignores_ids: bool,
         /// Whether conflicting rows are deleted (REPLACE).
         replaces: bool,
     },
@@ -100,7 +104,7 @@ impl WriteKind {
 
     fn inserts(self) -> Option<bool> {
         match self {
-            Self::Insert { only_generated } | Self::Upsert { only_generated, .. } => {
+            Self::Insert { only_generated, .. } | Self::Upsert { only_generated, .. } => {
                 Some(only_generated)
             }
             Self::Delete | Self::Update | Self::UpdateIgnore => None,
@@ -233,14 +237,18 @@ impl WriteTarget {
         let is_compared = copies.key.is_some();
         let updates = changes && self.how != WriteKind::Delete;
         let (gone, changed) = (copies.gone(catalog)?, copies.changed(catalog)?);
-        let new = copies.new_rows();
+        let ids = self.ids(&copies, catalog, allows_ids);
+        let mut new = copies.new_rows();
+        if let Some(FilledIds { column, source: IdSource::Server { .. }, .. }) = &ids {
+            new += &format!(" ORDER BY a.{}", quote_identifier(column));
+        }
         Ok(RowDelta {
             table: TableName { database: table.database.clone(), table: table.name.clone() },
             id: table.id,
             recompute: table.depends_on_session().then(|| copies.restore()),
             shards: self.shards(catalog),
             key: self.key(&columns),
-            ids: self.ids(&copies, allows_ids),
+            ids,
             keep: is_compared.then(|| copies.copy(&copies.own, &copies.kept)),
             gone: gone.filter(|_| changes),
             changed: changed.filter(|_| updates),
@@ -267,7 +275,12 @@ impl WriteTarget {
         key_columns(&self.table, names, columns)
     }
 
-    fn ids(&self, copies: &StagedCopies<'_>, allows_ids: bool) -> Option<FilledIds> {
+    fn ids(
+        &self,
+        copies: &StagedCopies<'_>,
+        catalog: &Catalog,
+        allows_ids: bool,
+    ) -> Option<FilledIds> {
         let own = &copies.own;
         if self.how == WriteKind::Delete {
             return None;
@@ -280,20 +293,6 @@ impl WriteTarget {
                 "FROM {own} a LEFT JOIN {} b USING ({name}) WHERE b.{name} IS NULL",
                 copies.kept
             ),
-        };
-        let next = match self.table.kind {
-            TableKind::Single { shard } => {
-                let [database, table] = [&self.table.database, &self.table.name].map(utf8_literal);
-                // The ids of deleted rows are not reused.
-                let counter = format!(
-                    "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"
-                );
-                let sql = format!(
-                    "SELECT GREATEST(COALESCE(MAX({name}),0)+1, COALESCE(({counter}),1)) FROM {own} FOR UPDATE"
-                );
-                Some(ShardStatement { shard, sql: sql.into_bytes() })
-            }
-            TableKind::Sharded(_) | TableKind::Broadcast => None,
         };
         Some(FilledIds {
             column: column.name.clone(),
@@ -308,8 +307,40 @@ impl WriteTarget {
                 .how
                 .inserts()
                 .unwrap_or(!allows_ids && self.table.relies_on_generated_ids()),
-            next,
+            source: self.id_source(column, own, catalog),
         })
+    }
+
+    fn id_source(&self, column: &Column, own: &str, catalog: &Catalog) -> IdSource {
+        let TableKind::Single { shard } = self.table.kind else { return IdSource::Sequence };
+        let name = quote_identifier(&column.name);
+        // Index entries need the ids.
+        let is_indexed = catalog.global_indexes_of(self.table.id).next().is_some();
+        let may_defer = !is_indexed && column.type_name().ends_with("int");
+        // Only then is a row with another id a new one, and is its id the highest.
+        let mut firsts = self.table.unique_keys.iter().filter_map(|key| key.columns.first());
+        let leads_key = firsts.any(|first| same_name(first, &column.name));
+        match self.how {
+            WriteKind::Insert { ignores_ids: true, .. } if may_defer => {
+                IdSource::Server { first: "SELECT 1".to_owned() }
+            }
+            WriteKind::Upsert { ignores_ids: true, .. } if may_defer && leads_key => {
+                let first = format!("SELECT GREATEST(COALESCE(MAX({name}),0),0)+1 FROM {own}");
+                IdSource::Server { first }
+            }
+            _ => {
+                let [database, table] = [&self.table.database, &self.table.name].map(utf8_literal);
+                // The ids of deleted rows are not reused.
+                let counter = format!(
+                    "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"
+                );
+                let sql = format!(
+                    "SELECT GREATEST(COALESCE(MAX({name}),0)+1, COALESCE(({counter}),1)) FROM {own} FOR UPDATE"
+                );
+                let next = ShardStatement { shard, sql: sql.into_bytes() };
+                IdSource::Counter { next, is_exclusive: is_indexed }
+            }
+        }
     }
 }
 

@@ -25,6 +25,7 @@ mod replicas;
 mod restored_programs;
 mod resumed_restore;
 mod server_settings;
+mod single_table_ids;
 mod statements;
 mod stopwords;
 mod typed_values;

@@ -121,6 +121,7 @@ impl Executor {
             SqlError::internal(format!("cannot decode the response from a shard: {error}"))
         })?;
         ok.status = self.status(run.position);
+        ok.last_insert_id = end.last_insert_id;
         ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(number::TABLE_COPIED).into());
         ok.warnings = ok.warnings.saturating_add(self.governed.warnings().len() as u16);
         let capabilities = self.client.capabilities;

@@ -26,6 +26,8 @@ pub(super) struct Batch {
     pub(super) rows: u64,
     /// Whether new rows overwrite rows with their primary keys.
     pub(super) replaces: bool,
+    /// Whether the server generates the id of a row.
+    pub(super) generates_id: bool,
     /// The condition for the existing rows, if [`Self::push_key`] is used.
     pub(super) keys: Vec<u8>,
 }

@@ -1,5 +1,5 @@
-//! AUTO_INCREMENT values for staged writes, from the cluster's sequence or from the one server that
-//! stores the table. The statement first runs once just to count the ids that it needs.
+//! AUTO_INCREMENT values for staged writes. Unless the table's server generates them when it stores
+//! the rows, the statement first runs once just to count the ids that it needs.
 
 use super::time_zone;
 use crate::{
@@ -7,13 +7,14 @@ use crate::{
     execute::{
         Executor,
         compute::scratch::{ComputeConnection, unreadable},
+        read_back::read_insert_id,
         scatter::drain,
         single::SingleRun,
         transaction::branches::WatchFailure,
     },
 };
-use shardline_model::sql::quote_qualified;
-use shardline_router::plan::{FilledIds, InsertId, RowDelta, StagedWrite};
+use shardline_model::{id::TableId, sql::quote_qualified};
+use shardline_router::plan::{FilledIds, IdSource, InsertId, RowDelta, StagedWrite};
 use shardline_wire::relay::ResponseSummary;
 use std::ops::Range;
 
@@ -25,8 +26,40 @@ fn filled(plan: &StagedWrite) -> Option<(&RowDelta, &FilledIds)> {
     plan.outcomes.iter().find_map(|outcome| Some((outcome, outcome.ids.as_ref()?)))
 }
 
+/// The ids of a statement's new rows that the table's server must generate.
+pub(super) struct Placeholders {
+    table: TableId,
+    /// The index of the AUTO_INCREMENT column among the written ones.
+    column: usize,
+    first: u64,
+}
+
+impl Placeholders {
+    /// `reserved` is the result of [`Executor::reserve_ids`].
+    pub(super) fn of(plan: &StagedWrite, reserved: Option<&Range<u64>>) -> Option<Self> {
+        let (outcome, ids) =
+            filled(plan).filter(|(_, ids)| matches!(ids.source, IdSource::Server { .. }))?;
+        let column = outcome.columns.iter().position(|it| it.name == ids.column)?;
+        Some(Self { table: outcome.id, column, first: reserved?.start })
+    }
+
+    /// Replaces the placeholder among a new row's values by NULL. Returns whether it had one.
+    pub(super) fn clear(&self, outcome: &RowDelta, values: &mut [Option<&[u8]>]) -> bool {
+        let is_placeholder = |id: &mut &[u8]| parse(id).is_some_and(|id| id >= self.first);
+        let id = values.get_mut(self.column).filter(|_| outcome.id == self.table);
+        id.and_then(|id| id.take_if(is_placeholder)).is_some()
+    }
+}
+
+/// What a trial run of the statement did.
+struct Trial {
+    /// How many ids it may use; 0 if it failed, because it will fail again.
+    rows: u64,
+    has_generated: bool,
+}
+
 impl Executor {
-    /// Reserves ids for the new rows. Returns `None` if no ids are needed.
+    /// Reserves ids, or placeholders, for the new rows. Returns `None` if no ids are needed.
     pub(super) async fn reserve_ids(
         &mut self,
         scratch: &mut ComputeConnection,
@@ -36,28 +69,32 @@ impl Executor {
         let Some((outcome, ids)) = filled(plan).filter(|(_, ids)| ids.generates) else {
             return Ok(None);
         };
-        if run.traits.assigns_variables {
-            return Err(SqlError::not_supported(
-                "a cross-shard statement cannot both generate AUTO_INCREMENT values and assign \
-                 user variables",
-                "SET the variables in a separate statement first",
-            )
-            .into());
-        }
-        let count = self.count_new(scratch, plan, ids, run).await?;
-        if count == 0 {
-            return Ok(None);
-        }
-        let count = count.saturating_mul(self.values.id_series.map_or(1, |(step, _)| step));
-        let range = match &ids.next {
-            None => self.shared.clone().sequences.take(outcome.id, count).await?,
-            Some(next) => {
+        let range = match &ids.source {
+            IdSource::Server { first } => {
+                let rows = scratch.query(first).await?.rows;
+                number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?..u64::MAX
+            }
+            IdSource::Sequence => {
+                let count = self.count_new(scratch, plan, ids, run).await?.rows;
+                if count == 0 {
+                    return Ok(None);
+                }
+                self.shared.clone().sequences.take(outcome.id, self.span(count)).await?
+            }
+            IdSource::Counter { next, is_exclusive } => {
+                let trial = self.count_new(scratch, plan, ids, run).await?;
+                if !trial.has_generated {
+                    return Ok(None);
+                }
+                if !is_exclusive && !self.is_temporary(&outcome.table) {
+                    return Err(SqlError::unreserved_ids(&ids.column).into());
+                }
                 let rows = self.query_branch(next.shard, &next.sql).await?;
                 let first = number(rows.first().and_then(|row| row.first()));
                 let first = first.ok_or_else(|| {
                     SqlError::internal("a server did not return the next AUTO_INCREMENT value")
                 })?;
-                first..first.saturating_add(count)
+                first..first.saturating_add(self.span(trial.rows))
             }
         };
         let (database, table) = (&outcome.table.database, &outcome.table.table);
@@ -67,16 +104,33 @@ impl Executor {
         Ok(Some(range))
     }
 
-    /// Returns how many ids the statement may use; 0 if it fails, because it will fail again.
+    /// The length of a range that has `count` ids of the session's series.
+    fn span(&self, count: u64) -> u64 {
+        count.saturating_mul(self.values.id_series.map_or(1, |(step, _)| step))
+    }
+
+    /// Runs the statement, and rolls it back.
     async fn count_new(
         &mut self,
         scratch: &mut ComputeConnection,
         plan: &StagedWrite,
         ids: &FilledIds,
         run: &SingleRun<'_>,
-    ) -> Result<u64, Failure> {
+    ) -> Result<Trial, Failure> {
+        if run.traits.assigns_variables {
+            return Err(SqlError::not_supported(
+                "a cross-shard statement cannot both generate AUTO_INCREMENT values and assign \
+                 user variables",
+                "SET the variables in a separate statement first",
+            )
+            .into());
+        }
         let state = self.staging_state()?;
         scratch.defer_transaction(&state, "READ ONLY")?;
+        let may_be_explicit = matches!(ids.source, IdSource::Counter { .. });
+        if may_be_explicit {
+            scratch.defer("DO LAST_INSERT_ID(0)");
+        }
         scratch.send_statement(&state, run.outgoing).await?;
         let tried = if run.traits.returns_rows {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
@@ -96,6 +150,9 @@ impl Executor {
             }
         };
         scratch.unread = 0;
+        let has_generated = !may_be_explicit
+            || read_insert_id(&mut scratch.connection).await.map_err(|it| scratch.failure(it))?
+                != Some(0);
         scratch.prepare_to_fill(&plan.compute, &self.state)?;
         time_zone::enter(plan, scratch, &self.state)?;
         let rows = scratch.query(&ids.count).await?.rows;
@@ -105,7 +162,7 @@ impl Executor {
         if ended.map_err(|error| scratch.failure(error))?.warnings > 0 {
             ids.restore.iter().for_each(|sql| scratch.defer(sql));
         }
-        Ok(new.max(tried))
+        Ok(Trial { rows: new.max(tried), has_generated })
     }
 
     /// Validates explicit ids, advances the cluster's sequence past them, and returns the insert
@@ -131,7 +188,7 @@ impl Executor {
                 return Err(SqlError::explicit_id(&ids.column).into());
             }
             let high = std::str::from_utf8(given).ok().and_then(|text| text.parse::<u64>().ok());
-            if let (Some(high), None) = (high, &ids.next) {
+            if let (Some(high), IdSource::Sequence) = (high, &ids.source) {
                 self.shared.clone().sequences.advance(outcome.id, high).await?;
             }
         }
@@ -148,7 +205,11 @@ impl Executor {
 }
 
 fn number(value: Option<&Option<bytes::Bytes>>) -> Option<u64> {
-    std::str::from_utf8(value?.as_deref()?).ok()?.parse().ok()
+    parse(value?.as_deref()?)
+}
+
+fn parse(digits: &[u8]) -> Option<u64> {
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// Parses the row count from an info string, which servers omit for a single row.

@@ -134,7 +134,7 @@ impl Executor {
                 self.ship_batches(&mut writing, outcome, step, &mut batches).await?;
             }
         }
-        self.ship_batches(&mut writing, outcome, step, &mut batches).await
+        self.ship_batches(&mut writing, outcome, step, &mut batches).await.map(drop)
     }
 }
 

@@ -42,12 +42,6 @@ pub(super) struct StepWriter<'a> {
     pub(super) steps: &'a mut WriteSteps,
 }
 
-impl StagedApply<'_> {
-    fn writing(&mut self) -> StepWriter<'_> {
-        StepWriter { note: self.note, steps: &mut self.steps }
-    }
-}
-
 impl Executor {
     /// Applies all row changes to the shards. `affected` is the compute node's affected-row count.
     pub(super) async fn apply_row_deltas(
@@ -185,28 +179,44 @@ impl Executor {
             rows += 1;
             let replaces = moved.note(outcome, step, &row);
             if batches.values().any(|batch| batch.replaces != replaces) {
-                self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+                self.write_batches(applying, outcome, step, &mut batches).await?;
             }
+            let mut values = Vec::from_iter(TextRow::new(&row).skip(1).map_while(Result::ok));
+            let generates_id = step == RowChangeKind::New
+                && applying.placeholders.as_ref().is_some_and(|it| it.clear(outcome, &mut values));
             for shard in owners(outcome, &row)? {
                 let batch = batches.entry(shard).or_default();
                 batch.replaces = replaces;
+                batch.generates_id |= generates_id;
                 let before = batch.sql.len();
-                let values = || TextRow::new(&row).skip(1).map_while(Result::ok);
-                batch.push(step, outcome, &mut values())?;
+                batch.push(step, outcome, &mut values.iter().copied())?;
                 if omits_old_values && (replaces || step != RowChangeKind::New) {
-                    batch.push_key(step, outcome, &Vec::from_iter(values()))?;
+                    batch.push_key(step, outcome, &values)?;
                 }
                 bytes += batch.sql.len() - before;
                 let full = batch.is_full(step);
                 if full || bytes >= BATCH_BYTES {
                     bytes = 0;
-                    self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+                    self.write_batches(applying, outcome, step, &mut batches).await?;
                 }
             }
         }
         scratch.unread -= 1;
-        self.ship_batches(&mut applying.writing(), outcome, step, &mut batches).await?;
+        self.write_batches(applying, outcome, step, &mut batches).await?;
         Ok(rows)
+    }
+
+    async fn write_batches(
+        &mut self,
+        applying: &mut StagedApply<'_>,
+        outcome: &RowDelta,
+        step: RowChangeKind,
+        batches: &mut Batches,
+    ) -> Result<(), Failure> {
+        let mut writing = StepWriter { note: applying.note, steps: &mut applying.steps };
+        let generated = self.ship_batches(&mut writing, outcome, step, batches).await?;
+        applying.first_id = applying.first_id.or(generated);
+        Ok(())
     }
 
     /// Fails if a foreign key references the table: the copies have no child rows to check.
@@ -245,17 +255,19 @@ impl Executor {
         Ok(!self.query_branch(*shard, sql.as_bytes()).await?.is_empty())
     }
 
+    /// Writes the batches. Returns the first id that a server has generated for them.
     pub(super) async fn ship_batches(
         &mut self,
         writing: &mut StepWriter<'_>,
         outcome: &RowDelta,
         step: RowChangeKind,
         batches: &mut Batches,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<u64>, Failure> {
         let batches = std::mem::take(batches);
         if batches.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
+        let generates_id = batches.values().any(|batch| batch.generates_id);
         let replaces = batches.values().any(|batch| batch.replaces);
         let mut expected = Vec::with_capacity(batches.len());
         let (mut parts, mut deletes) = (Vec::with_capacity(batches.len()), Vec::new());
@@ -300,7 +312,7 @@ impl Executor {
                 && is_each(each + 1)
                 && self.is_listed(outcome, versioned, ["TABLE_SCHEMA", "TABLE_NAME"]).await?;
         match as_expected {
-            true => Ok(()),
+            true => Ok(done.first().filter(|_| generates_id).map(|ok| ok.last_insert_id)),
             false => Err(SqlError::internal(format!(
                 "rows of table '{}' changed unexpectedly after they were locked",
                 outcome.table.table

@@ -194,7 +194,8 @@ impl Session {
         let note = note.unwrap_or_default();
         match Box::pin(self.exec.run_staged_write(plan, run, shards, &note, catalog)).await {
             Err(Failure::Sql(error))
-                if error.is_explicit_id() && !plan.compute.statement.traits.returns_rows =>
+                if error.is_unreserved_ids()
+                    || (error.is_explicit_id() && !plan.compute.statement.traits.returns_rows) =>
             {
                 Box::pin(self.run_row_by_row(*statement, error, self.exec.catalog())).await
             }

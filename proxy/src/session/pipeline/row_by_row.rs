@@ -224,6 +224,7 @@ impl Session {
             && !calls_functions
             && checks_foreign_keys(&self.exec)
             && !error.is_explicit_id()
+            && !error.is_unreserved_ids()
             && has_local_parents(&write, &catalog, self.exec.mode)
         {
             self.row_by_row.has_local_parents = Some(catalog.planned);

@@ -1,20 +1,25 @@
 //! AUTO_INCREMENT for INSERT: assigns ids, splices them into the SQL, and picks the insert id.
 
 use super::{
-    ColumnSource, InsertForm, Layout, Row, bind::refused, bindable_value, syntax::ValueSource,
+    ColumnSource, InsertForm, Layout, Row,
+    bind::refused,
+    bindable_value, listed_columns,
+    syntax::{self, ValueSource},
 };
 use crate::{
+    parse::Pieces,
     plan::{InsertId, Refusal},
     route::Values,
     splice::Edit,
     template::{BindError, BindInput},
 };
 use shardline_model::{
-    catalog::{Column, TableKind},
+    catalog::{Column, Table, TableKind},
     key::Literal,
     sql::quote_identifier,
 };
 use smallvec::SmallVec;
+use sqlparser::ast::{self, Expr, SelectItem, SetExpr, Statement};
 
 /// The value of a row's AUTO_INCREMENT column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,4 +239,38 @@ pub(super) fn first_used_id_query(form: &InsertForm, id: InsertId) -> Option<Str
         "SELECT MIN({id}) FROM {database}.{name} WHERE {id} BETWEEN {first} AND {}",
         first + count - 1
     ))
+}
+
+/// Whether every row of an INSERT evidently gets a generated id, and ON DUPLICATE KEY UPDATE does not
+/// name that column.
+pub(super) fn are_ignored(pieces: &Pieces<'_>, statement: &Statement, table: &Table) -> bool {
+    let Some(id) = table.auto_increment else { return false };
+    let listed = syntax::head(pieces).and_then(|head| listed_columns(&head, table).ok());
+    let is_generated = listed.is_some_and(|listed| {
+        listed.iter().position(|it| *it == id).is_none_or(|at| selects_null(statement, at))
+    });
+
+    let is_id = |at: usize| {
+        let name = pieces.identifier(at);
+        name.is_some_and(|it| {
+            it.eq_ignore_ascii_case("_rowid") || table.column_index(&it) == Some(id)
+        })
+    };
+    let mut update =
+        (0..pieces.len()).skip_while(|at| !pieces.are_words(*at, &["ON", "DUPLICATE", "KEY"]));
+    is_generated && !update.any(is_id)
+}
+
+/// Whether the statement inserts from one SELECT, whose item at `position` is NULL.
+fn selects_null(statement: &Statement, position: usize) -> bool {
+    let Statement::Insert(insert) = statement else { return false };
+    let Some(SetExpr::Select(select)) = insert.source.as_ref().map(|it| it.body.as_ref()) else {
+        return false;
+    };
+    // A wildcard hides the positions of the later items.
+    let mut items = select.projection.iter().map_while(|item| match item {
+        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+        _ => None,
+    });
+    matches!(items.nth(position), Some(Expr::Value(it)) if it.value == ast::Value::Null)
 }
