@@ -130,17 +130,33 @@ impl Frame {
 
     /// Returns `text` as SQL, with the variables' current values substituted.
     pub fn written(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.substitute(text, catalog, std::iter::empty())
+        self.substitute(text, catalog, std::iter::empty(), &self.conversions)
     }
 
     /// Like [`Frame::written`], for a statement that may assign variables to columns.
     pub fn statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
+        self.statement_with(text, catalog, &self.conversions)
+    }
+
+    /// Like [`Frame::statement`], for a server without [`Frame::conversions`]. A variable in the
+    /// select list then has the type of its value.
+    pub fn portable_statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
+        self.statement_with(text, catalog, &[])
+    }
+
+    fn statement_with(
+        &self,
+        text: &SqlTemplate,
+        catalog: &Catalog,
+        conversions: &[Option<Conversion>],
+    ) -> Vec<u8> {
         let database = self.strings.database.as_deref();
         let columns = text.destinations.iter().map(|it| it.as_ref()?.column(catalog, database));
         self.substitute(
             text,
             catalog,
             columns.map(|column| Some(DataType::of(&column?.column_type).storage())),
+            conversions,
         )
     }
 
@@ -149,6 +165,7 @@ impl Frame {
         text: &SqlTemplate,
         catalog: &Catalog,
         mut destinations: impl Iterator<Item = Option<Storage>>,
+        conversions: &[Option<Conversion>],
     ) -> Vec<u8> {
         let strings = Strings::of(self, text, catalog);
         let mut sql = Vec::new();
@@ -173,7 +190,7 @@ impl Frame {
                 (ValueForm::Number, _) => value.operand(),
                 (ValueForm::Text, _) => value.assigned(Storage::Text),
                 (ValueForm::Json, _) => value.json_argument(),
-                (ValueForm::Shown, _) => match self.conversions.get(variable) {
+                (ValueForm::Shown, _) => match conversions.get(variable) {
                     Some(Some(Conversion { function, .. })) => {
                         format!("{function}({})", value.typed())
                     }

@@ -93,6 +93,20 @@ impl Sequences {
             .ok_or_else(|| SqlError::internal("the reserved AUTO_INCREMENT block is too small"))
     }
 
+    /// Allocates `count` consecutive values that are not below `first`. It uses no block, so the values
+    /// rise across proxies, as a single table's do.
+    ///
+    /// # Errors
+    /// As for [`Sequences::take`].
+    pub async fn take_from(
+        &self,
+        table: TableId,
+        first: u64,
+        count: u64,
+    ) -> Result<Range<u64>, SqlError> {
+        self.meta.reserve(table, count, Some(first)).await.map_err(reserve_error)
+    }
+
     /// Non-blocking [`Sequences::take`]. Returns `None` if the local block cannot supply them.
     pub fn take_now(&self, table: TableId, count: u64) -> Option<Range<u64>> {
         let tables = self.tables.lock();

@@ -151,12 +151,13 @@ pub enum IdSource {
         /// The compute node's query for the first placeholder.
         first: String,
     },
-    /// The ids after the table's last one. If other sessions may use the server's counter, a
-    /// statement that generates any must run row by row instead.
-    Counter {
-        /// Locks the last row, and returns the next id.
+    /// The cluster's sequence, from the counter of this shard's server on. Every INSERT into a single
+    /// table with a global index is staged, so the server generates none.
+    SequenceAboveCounter(ShardId),
+    /// None is safe, and a statement that generates ids must run row by row. A temporary table is the
+    /// exception, since no other session writes it.
+    Unreserved {
+        /// The query for a temporary table's next id.
         next: ShardStatement,
-        /// Whether every INSERT into the table is staged, and waits for that lock.
-        is_exclusive: bool,
     },
 }

@@ -21,7 +21,6 @@ use crate::{
         StagedWrite, StatementTraits, TableName,
     },
     route::Values,
-    splice::utf8_literal,
     template::{BindError, Editor},
 };
 use conflicts::ConflictsForm;
@@ -314,9 +313,12 @@ impl WriteTarget {
     fn id_source(&self, column: &Column, own: &str, catalog: &Catalog) -> IdSource {
         let TableKind::Single { shard } = self.table.kind else { return IdSource::Sequence };
         let name = quote_identifier(&column.name);
-        // Index entries need the ids.
-        let is_indexed = catalog.global_indexes_of(self.table.id).next().is_some();
-        let may_defer = !is_indexed && column.type_name().ends_with("int");
+        if catalog.global_indexes_of(self.table.id).next().is_some() {
+            return IdSource::SequenceAboveCounter(shard);
+        }
+
+        let next = format!("SELECT GREATEST(COALESCE(MAX({name}),0),0)+1 FROM {own}");
+        let may_defer = column.type_name().ends_with("int");
         // Only then is a row with another id a new one, and is its id the highest.
         let mut firsts = self.table.unique_keys.iter().filter_map(|key| key.columns.first());
         let leads_key = firsts.any(|first| same_name(first, &column.name));
@@ -325,21 +327,9 @@ impl WriteTarget {
                 IdSource::Server { first: "SELECT 1".to_owned() }
             }
             WriteKind::Upsert { ignores_ids: true, .. } if may_defer && leads_key => {
-                let first = format!("SELECT GREATEST(COALESCE(MAX({name}),0),0)+1 FROM {own}");
-                IdSource::Server { first }
+                IdSource::Server { first: next }
             }
-            _ => {
-                let [database, table] = [&self.table.database, &self.table.name].map(utf8_literal);
-                // The ids of deleted rows are not reused.
-                let counter = format!(
-                    "SELECT auto_increment FROM information_schema.tables WHERE table_schema = {database} AND table_name = {table}"
-                );
-                let sql = format!(
-                    "SELECT GREATEST(COALESCE(MAX({name}),0)+1, COALESCE(({counter}),1)) FROM {own} FOR UPDATE"
-                );
-                let next = ShardStatement { shard, sql: sql.into_bytes() };
-                IdSource::Counter { next, is_exclusive: is_indexed }
-            }
+            _ => IdSource::Unreserved { next: ShardStatement { shard, sql: next.into_bytes() } },
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The ids of a single table while its source is on another shard, as in the middle of a drain.
+//! Inserts into a single table while its source is on another shard, as in the middle of a drain.
 
-use anyhow::Result;
+use crate::operations::ends_with;
+use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
 /// Returns a client of `d`, whose tables are on two shards, and one of a plain server.
 async fn start(columns: &str) -> Result<(UpCluster, [Conn; 2])> {
@@ -56,6 +57,63 @@ async fn a_cross_shard_insert_takes_no_id_of_a_concurrent_one() -> Result<()> {
 
 mod slow {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn inserts_after_a_rolled_back_reshard_neither_deadlock_nor_reuse_ids() -> Result<()> {
+        let (cluster, [mut client, _]) =
+            start("id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE").await?;
+        let reshard = ["INSERT INTO j VALUES (7, 0)", "ALTER TABLE j SHARD BY HASH (id) ASYNC"];
+        sql::run(&mut client, &reshard).await?;
+        let jobs = sql::rows(&mut client, "SHOW JOBS").await?;
+        let job = &jobs.iter().max_by_key(|it| it[0].parse::<u64>().ok()).context("no job")?[0];
+        ends_with(&cluster, 0, &["job", "wait", job]).await?;
+        ends_with(&cluster, 0, &["rebalance", "rollback", job, "--yes"]).await?;
+
+        let mut last = 7;
+        for _ in 0..3 {
+            sql::run(&mut client, &["DELETE FROM j", "INSERT INTO j (u) VALUES (0)"]).await?;
+            let id = sql::value(&mut client, "SELECT id FROM j").await?.parse::<u64>()?;
+            ensure!(id > last, "{id} after {last}");
+            last = id;
+        }
+
+        // Neither transaction waits for the other.
+        let mut clients = [client, cluster.connect().await?];
+        for client in &mut clients {
+            sql::run(client, &["SET innodb_lock_wait_timeout = 1", "BEGIN"]).await?;
+        }
+        for u in 1..=4 {
+            sql::run(&mut clients[u % 2], &[format!("INSERT INTO d.j (u) VALUES ({u})")]).await?;
+        }
+        for client in &mut clients {
+            sql::run(client, &["COMMIT"]).await?;
+        }
+        let order =
+            sql::value(&mut clients[0], "SELECT GROUP_CONCAT(u ORDER BY id) FROM j").await?;
+        assert_eq!(order, "0,1,2,3,4");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_returns_the_rows_of_a_retried_insert_once() -> Result<()> {
+        let (cluster, [mut client, mut server]) = start("id INT PRIMARY KEY").await?;
+        // The insert takes row 1 and waits for row 2. It is the smaller transaction of the deadlock.
+        let rows = Vec::from_iter((2..50).map(|id| format!("({})", id * id / 2))).join(",");
+        sql::run(&mut server, &["BEGIN", &format!("INSERT INTO d.j VALUES {rows}")]).await?;
+        let insert = tokio::spawn(async move {
+            sql::rows(&mut client, "INSERT INTO j SELECT id FROM a RETURNING id").await
+        });
+        wait::until("the insert waits", HANG, async || {
+            let waits = "SHOW GLOBAL STATUS LIKE 'Innodb_row_lock_current_waits'";
+            ensure!(sql::rows(&mut cluster.connect_shard("s1").await?, waits).await?[0][1] == "1");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut server, &["INSERT INTO d.j VALUES (1)", "ROLLBACK"]).await?;
+
+        assert_eq!(insert.await??, [["1"], ["2"], ["3"], ["4"]]);
+        Ok(())
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_cross_shard_insert_reports_the_ids_that_its_rows_have() -> Result<()> {

@@ -135,12 +135,13 @@ async fn read_across_purge(meanwhile: &str, is_polled: bool) -> Result<()> {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     sql::run(client, &["COMMIT"]).await?;
-    monitor.abort();
     wait::until("the job ends", HANG, async || {
         ensure!(cluster.catalog().await?.moves.is_empty());
         Ok(())
     })
-    .await
+    .await?;
+    monitor.abort();
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -153,7 +154,7 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_stale_list_of_transactions_does_not_end_a_job() -> Result<()> {
+    async fn a_stale_list_of_transactions_neither_ends_nor_blocks_a_job() -> Result<()> {
         read_across_purge("DO 1", true).await
     }
 

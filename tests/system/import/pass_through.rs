@@ -19,6 +19,8 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
             "CREATE TABLE shop.gone (id INT PRIMARY KEY)",
             "INSERT INTO shop.t VALUES (1, 0)",
             "INSERT INTO shop.gone VALUES (1)",
+            "CREATE PROCEDURE shop.shows(name VARCHAR(9)) BEGIN DECLARE n DECIMAL(5,2) DEFAULT 1.5; \
+             SELECT n, name, id FROM t; END",
         ])
         .await?;
     import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
@@ -26,6 +28,7 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
     sql::run(&mut direct, &["SET lock_wait_timeout = 1, innodb_lock_wait_timeout = 1"]).await?;
     sql::run(&mut app, &["CREATE DATABASE other", "CREATE TABLE other.t (id INT PRIMARY KEY)"])
         .await?;
+    assert_eq!(sql::rows(&mut app, "CALL shop.shows('a')").await?, [["1.50", "a", "1"]]);
     table_locks(&mut app, &mut direct).await?;
     snapshots(&mut app, &mut direct).await?;
 

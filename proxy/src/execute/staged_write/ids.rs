@@ -3,6 +3,7 @@
 
 use super::time_zone;
 use crate::{
+    cluster::schema::show_create,
     error::{SqlError, failure::Failure},
     execute::{
         Executor,
@@ -13,8 +14,13 @@ use crate::{
         transaction::branches::WatchFailure,
     },
 };
-use shardline_model::{id::TableId, sql::quote_qualified};
+use shardline_base::chain;
+use shardline_model::{
+    id::{ShardId, TableId},
+    sql::quote_qualified,
+};
 use shardline_router::plan::{FilledIds, IdSource, InsertId, RowDelta, StagedWrite};
+use shardline_syntax::ddl::ShownTable;
 use shardline_wire::relay::ResponseSummary;
 use std::ops::Range;
 
@@ -81,12 +87,24 @@ impl Executor {
                 }
                 self.shared.clone().sequences.take(outcome.id, self.span(count)).await?
             }
-            IdSource::Counter { next, is_exclusive } => {
+            IdSource::SequenceAboveCounter(shard) => {
                 let trial = self.count_new(scratch, plan, ids, run).await?;
                 if !trial.has_generated {
                     return Ok(None);
                 }
-                if !is_exclusive && !self.is_temporary(&outcome.table) {
+                let counter = self.read_counter(*shard, outcome.id).await?;
+                self.shared
+                    .clone()
+                    .sequences
+                    .take_from(outcome.id, counter, self.span(trial.rows))
+                    .await?
+            }
+            IdSource::Unreserved { next } => {
+                let trial = self.count_new(scratch, plan, ids, run).await?;
+                if !trial.has_generated {
+                    return Ok(None);
+                }
+                if !self.is_temporary(&outcome.table) {
                     return Err(SqlError::unreserved_ids(&ids.column).into());
                 }
                 let rows = self.query_branch(next.shard, &next.sql).await?;
@@ -102,6 +120,16 @@ impl Executor {
         scratch.defer(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start));
         scratch.reopen(&outcome.table);
         Ok(Some(range))
+    }
+
+    /// Returns the next id of a single table's server. MySQL caches the one in `information_schema`.
+    async fn read_counter(&self, shard: ShardId, table: TableId) -> Result<u64, SqlError> {
+        let table = self.catalog().table_by_id(table).cloned();
+        let table = table.ok_or_else(SqlError::table_definition_changed)?;
+        let shown = show_create(&self.shared.distributed.control, shard, &table).await;
+        let shown = shown
+            .map_err(|it| SqlError::shard_unreachable(&self.shard_name(shard), &chain(&it)))?;
+        Ok(ShownTable::parse(&shown).next_id().unwrap_or(1))
     }
 
     /// The length of a range that has `count` ids of the session's series.
@@ -127,7 +155,7 @@ impl Executor {
         }
         let state = self.staging_state()?;
         scratch.defer_transaction(&state, "READ ONLY")?;
-        let may_be_explicit = matches!(ids.source, IdSource::Counter { .. });
+        let may_be_explicit = ids.source != IdSource::Sequence;
         if may_be_explicit {
             scratch.defer("DO LAST_INSERT_ID(0)");
         }

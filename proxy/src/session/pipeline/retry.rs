@@ -10,6 +10,7 @@ use crate::{
 };
 use shardline_router::STACK_BYTES;
 use shardline_router::plan::{Plan, Single, StatementTraits};
+use shardline_wire::connection::Overflow;
 use std::{
     hash::{BuildHasher, RandomState},
     pin::{Pin, pin},
@@ -22,6 +23,8 @@ const RETRIES_MAX: u32 = 20;
 const RETRY_WINDOW: Duration = Duration::from_secs(10);
 /// Maximum pause before the first retry. It is randomized to separate conflicting statements.
 const PAUSE_MS_MAX: u64 = 10;
+/// A write that returns more bytes than this is not retried.
+const RETURNED_BYTES_MAX: usize = 1 << 20;
 
 impl PlannedStatement {
     /// Whether the session gets new values of user variables even if the statement's commit fails.
@@ -32,7 +35,14 @@ impl PlannedStatement {
         }
     }
 
-    /// Whether the statement is a write that sends the client nothing until it completes.
+    /// Whether the statement returns rows before it has written them.
+    fn returns_early(&self) -> bool {
+        matches!(&self.plan, Ok(AnnotatedPlan { plan: Plan::StagedWrite(write), .. })
+            if write.compute.statement.traits.returns_rows)
+    }
+
+    /// Whether the statement is a write that sends the client nothing until it completes, or whose
+    /// output is held until then.
     fn is_silent_write(&self) -> bool {
         match &self.plan {
             // LOAD DATA cannot be retried: the client sends its file only once.
@@ -67,7 +77,9 @@ impl Session {
             Ok(Plan::Scatter(scatter)) => Some(scatter.traits),
             Ok(Plan::Compute(compute)) => Some(compute.statement.traits),
             Ok(Plan::Write(write)) => write.load.is_none().then(StatementTraits::default),
-            Ok(Plan::StagedWrite(write)) => Some(write.compute.statement.traits),
+            Ok(Plan::StagedWrite(write)) => {
+                Some(write.compute.statement.traits).filter(|traits| !traits.returns_rows)
+            }
             _ => None,
         };
         self.exec.registration.kill.forget_restart();
@@ -138,10 +150,17 @@ impl Session {
         let (mut repeats, mut rereads, mut falls_back) = (0, 0, false);
         loop {
             let is_read = !planned.is_silent_write();
+            let is_held = planned.returns_early();
+            if is_held {
+                self.exec.client.connection.hold(RETURNED_BYTES_MAX, Overflow::Send);
+            }
             let done = self.run_planned_once(planned, statement).await;
             if !self.exec.transaction.is_transactional() {
                 // The statement may have failed before its commit.
                 self.exec.written.unlocked = Default::default();
+            }
+            if is_held && self.release_returned_rows(&done).await? {
+                return done;
             }
             if std::mem::take(&mut self.exec.must_reread)
                 && (self.exec.transaction.is_open() || !was_open)
@@ -196,6 +215,19 @@ impl Session {
             self.exec.values.falls_back = falls_back;
             planned = self.planned(&statement, None);
         }
+    }
+
+    /// Sends the held rows of a write, unless it has failed. Returns whether the client has any.
+    async fn release_returned_rows(&mut self, done: &Result<(), Failure>) -> Result<bool, Failure> {
+        let client = &mut self.exec.client;
+        let held = client.connection.take_held();
+        if matches!(done, Err(Failure::Sql(_))) {
+            return Ok(held.overflown);
+        }
+        client.connection.queue_raw(&held.packets);
+        client.connection.set_sequence(held.sequence);
+        client.flush(&self.exec.registration.kill).await?;
+        Ok(true)
     }
 
     /// Counts a level and returns the previous count, which the caller restores when it is done.

@@ -165,9 +165,15 @@ impl Session {
             Instruction::Run(text) => {
                 let sql = frame.statement(text, &self.exec.catalog());
                 let mut done = self.run_inside(&sql, protocol).await;
-                if let Err(ProcedureStepError::Raised(condition)) = &done
-                    && convert::lacks_conversion(&condition.error)
+                let lacks_conversion = |done: &Result<(), ProcedureStepError>| matches!(done, Err(ProcedureStepError::Raised(it)) if convert::lacks_conversion(&it.error));
+                // An import's source gets no functions of ours.
+                if lacks_conversion(&done)
+                    && self.exec.catalog().import_routes().any(|(route, _)| route.is_passing())
                 {
+                    let portable = frame.portable_statement(text, &self.exec.catalog());
+                    done = self.run_inside(&portable, protocol).await;
+                }
+                if lacks_conversion(&done) {
                     let all: Vec<_> = frame.conversions.iter().flatten().cloned().collect();
                     self.make_conversions(&all).await?;
                     done = self.run_inside(&sql, protocol).await;

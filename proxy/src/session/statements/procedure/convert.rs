@@ -31,6 +31,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The server error number for an unknown function.
 const NO_FUNCTION: u16 = 1305;
+/// The same for an account that may not execute it, such as an import's on its source.
+const FUNCTION_DENIED: u16 = 1370;
 
 /// A value with its column.
 #[derive(Clone, Debug)]
@@ -427,6 +429,6 @@ impl ProcedureStepError {
 
 /// Whether the error says that a shard lacks a conversion function.
 pub(super) fn lacks_conversion(error: &SqlError) -> bool {
-    error.number == NO_FUNCTION
+    [NO_FUNCTION, FUNCTION_DENIED].contains(&error.number)
         && error.message_text().contains(&format!("{OWN_SCHEMA}.{CONVERSIONS}"))
 }
