@@ -6,7 +6,8 @@ impl SqlError {
     /// A shard did not create a function that the proxy needs to call a stored function.
     pub fn helper_function_missing() -> Self {
         let message = "A shard did not accept a write in time, which the first call of a stored function \
-                       needs. The statement changed nothing. Retry when the shard is back (see SHOW SHARDS)";
+                       needs. The statement changed nothing. Retry when the shard is back (see SHOW SHARDS), \
+                       or after the cutover if the database is being imported";
         Self::new(1429, b"08001", "shard_unreachable", RetryClass::Statement, message.to_owned())
     }
 

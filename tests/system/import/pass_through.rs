@@ -21,6 +21,11 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
             "INSERT INTO shop.gone VALUES (1)",
             "CREATE PROCEDURE shop.shows(name VARCHAR(9)) BEGIN DECLARE n DECIMAL(5,2) DEFAULT 1.5; \
              SELECT n, name, id FROM t; END",
+            "CREATE FUNCTION shop.sets() RETURNS INT DETERMINISTIC BEGIN SET @z = 42; RETURN 1; END",
+            "CREATE PROCEDURE shop.books(day DATE) BEGIN DECLARE last DATE; \
+             DECLARE EXIT HANDLER FOR SQLEXCEPTION ROLLBACK; START TRANSACTION; \
+             INSERT INTO gone VALUES (2); SET last = CONCAT(LAST_DAY(day), ' '); \
+             INSERT INTO gone VALUES (DAY(last) + sets()); SELECT last; COMMIT; END",
         ])
         .await?;
     import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
@@ -29,6 +34,11 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
     sql::run(&mut app, &["CREATE DATABASE other", "CREATE TABLE other.t (id INT PRIMARY KEY)"])
         .await?;
     assert_eq!(sql::rows(&mut app, "CALL shop.shows('a')").await?, [["1.50", "a", "1"]]);
+    assert_eq!(sql::value(&mut app, "CALL shop.books('2024-02-03')").await?, "2024-02-29");
+    assert_eq!(sql::value(&mut direct, "SELECT SUM(id) FROM shop.gone").await?, "33");
+    sql::run(&mut app, &["USE shop", "BEGIN", WRITE]).await?;
+    assert_eq!(sql::rows(&mut app, "SELECT sets(), 2").await?, [["1", "2"]]);
+    sql::run(&mut app, &["ROLLBACK"]).await?;
     table_locks(&mut app, &mut direct).await?;
     snapshots(&mut app, &mut direct).await?;
 

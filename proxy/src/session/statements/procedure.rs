@@ -129,6 +129,12 @@ impl Session {
                 {
                     return Err(error.into());
                 }
+                // One server would not raise it, so a handler would hide the statement's failure.
+                Err(ProcedureStepError::Raised(Condition { error, .. }))
+                    if convert::lacks_conversion(&error) =>
+                {
+                    return Err(error.into());
+                }
                 Err(ProcedureStepError::Ended(failure)) => return Err(failure),
                 Err(ProcedureStepError::Raised(condition)) => frame.raise(condition, back),
             };

@@ -16,7 +16,9 @@ use crate::{
 };
 use shardline_backend::{TextLimits, TextResult};
 use shardline_ddl::{row_id, unique};
-use shardline_model::{catalog::Catalog, privileges::Privileges, sql::quote_identifier};
+use shardline_model::{
+    catalog::Catalog, id::ShardId, privileges::Privileges, sql::quote_identifier,
+};
 use shardline_router::{
     clause,
     expand::{self, InlineContext},
@@ -164,9 +166,17 @@ impl Session {
 
     /// Runs a query on any reachable shard.
     pub(crate) async fn query_any_shard(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
-        let catalog = self.exec.catalog();
+        self.query_one_of(&self.shards_for(sql, &self.exec.catalog()), sql).await
+    }
+
+    /// Runs a query on the first of these shards that is reachable.
+    pub(crate) async fn query_one_of(
+        &mut self,
+        shards: &[ShardId],
+        sql: &[u8],
+    ) -> Result<TextResult, Failure> {
         let mut last = Err(SqlError::no_shards().into());
-        for shard in self.shards_for(sql, &catalog) {
+        for &shard in shards {
             let mut connection = match self.exec.connection(shard).await {
                 Ok(connection) => connection,
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => {

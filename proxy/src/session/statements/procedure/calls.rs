@@ -132,7 +132,8 @@ impl Session {
         let mut conversions = vec![None; program.slots];
         for (slot, name) in program.calls() {
             let conversion = self.result_conversion(name).await?;
-            conversions[slot] = conversion.filter(|_| program.needs_types);
+            conversions[slot] =
+                conversion.filter(|_| program.needs_types && self.has_conversions());
         }
         Ok(conversions)
     }

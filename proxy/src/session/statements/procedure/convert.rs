@@ -10,6 +10,7 @@ use crate::{
     session::Session,
 };
 use bytes::Bytes;
+use shardline_backend::TextResult;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_model::{catalog::Column, sql::quote_identifier};
@@ -312,6 +313,14 @@ impl Session {
         })
     }
 
+    /// Whether statements on the current database can call conversions. An import's source has none.
+    pub(super) fn has_conversions(&self) -> bool {
+        let catalog = self.exec.catalog();
+        let passes_through =
+            |name| catalog.import_routes().any(|(it, _)| it.is_passing() && it.has(name));
+        !self.exec.state.database().is_some_and(passes_through)
+    }
+
     /// Returns the conversion to a type under the current settings.
     pub(super) fn conversion(&self, kind: &VariableType) -> Option<Conversion> {
         let VariableType::Declared { text, charset, .. } = kind else { return None };
@@ -344,13 +353,13 @@ impl Session {
         let format =
             ResultFormat::of(conversion.declared.as_bytes(), &self.exec.catalog(), self.exec.mode);
         let names = self.set_result_charset(format)?;
-        let mut asked = self.query_any_shard(sql.as_bytes()).await;
+        let mut asked = self.query_conversion(sql.as_bytes()).await;
         if let Err(Failure::Sql(error)) = &asked
             && lacks_conversion(error)
         {
             let made = self.make_conversions(std::slice::from_ref(conversion)).await;
             asked = match made {
-                Ok(()) => self.query_any_shard(sql.as_bytes()).await,
+                Ok(()) => self.query_conversion(sql.as_bytes()).await,
                 Err(error) => Err(error.into()),
             };
         }
@@ -369,8 +378,18 @@ impl Session {
             return Ok(printed);
         };
         let sql = format!("SELECT 1 FROM DUAL WHERE {is_other} LIMIT 1");
-        let found = Box::pin(self.query_any_shard(sql.as_bytes())).await;
+        let found = Box::pin(self.query_conversion(sql.as_bytes())).await;
         Ok(if found.map_err(ProcedureStepError::Ended)?.rows.is_empty() { printed } else { other })
+    }
+
+    /// Runs a call of a conversion on a shard, even if the transaction prefers an import's source.
+    async fn query_conversion(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
+        let catalog = self.exec.catalog();
+        let mut shards = self.exec.any_shards(&catalog);
+        if shards.iter().any(|it| !catalog.shards.contains_key(it)) {
+            shards = catalog.open_shards().into_iter().collect();
+        }
+        self.query_one_of(&shards, sql).await
     }
 
     /// Creates conversion functions on all shards, outside any open transaction.

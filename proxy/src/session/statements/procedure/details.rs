@@ -223,12 +223,8 @@ fn with_detail(value: &[u8], detail: Detail, found: &[u8], mode: SqlMode) -> Byt
 
 /// Whether the session may need the Unix time of a `TIMESTAMP`, and can write one.
 fn uses_instants(session: &Session) -> bool {
-    let (catalog, state) = (session.exec.catalog(), &session.exec.state);
-    // An import's source lacks the functions that write such a value.
-    let passes_through =
-        |name| catalog.import_routes().any(|(it, _)| it.is_passing() && it.has(name));
-    !state.variable("time_zone").is_some_and(|it| it.as_str().starts_with("'+"))
-        && !state.database().is_some_and(passes_through)
+    let zone = session.exec.state.variable("time_zone");
+    !zone.is_some_and(|it| it.as_str().starts_with("'+")) && session.has_conversions()
 }
 
 async fn prepare_functions(session: &Session) {
