@@ -9,10 +9,13 @@ use crate::{
     sql::{Expression, after_assignments, with_new_row},
 };
 use shardline_error::SqlError;
-use shardline_model::{catalog::Column, details::RowEvent, sql::quote_identifier};
+use shardline_model::{
+    catalog::{Column, TableKind},
+    details::RowEvent,
+    sql::quote_identifier,
+};
 use shardline_router::shared_locks::with_shared_locks;
 use shardline_router::write_statement::{Insert, Sql};
-use std::borrow::Cow;
 
 /// The expression for each column of a new row; `None` for its default.
 type NewRow = Vec<Option<Expression>>;
@@ -34,6 +37,13 @@ impl Outcome {
                 .or(more.last_insert_id);
         }
     }
+}
+
+/// Whether an expression of these rows, or of ON DUPLICATE KEY UPDATE, may have a subquery.
+fn has_subquery(insert: &Insert, rows: &[NewRow]) -> bool {
+    let open = rows.iter().flatten().flatten().filter(|it| it.value.is_none()).map(|it| &it.sql);
+    let mut all = open.chain(insert.on_duplicate.iter().map(|it| &it.1));
+    all.any(|sql| sql.windows(6).any(|word| word.eq_ignore_ascii_case(b"SELECT")))
 }
 
 impl<H: Host> Run<'_, H> {
@@ -139,6 +149,15 @@ impl<H: Host> Run<'_, H> {
         })
     }
 
+    /// Leaves out the ids that a single table's server generates, since a step that reads other shards
+    /// can have those only if it does not name the column. Returns whether it is such a table.
+    fn omit_server_ids(&self, info: &TableInfo, rows: &mut [NewRow]) -> bool {
+        let is_single = matches!(info.table.kind, TableKind::Single { .. });
+        let Some(id) = info.table.auto_increment.filter(|_| is_single) else { return false };
+        rows.iter_mut().filter(|row| self.generates_id(info, row)).for_each(|row| row[id] = None);
+        true
+    }
+
     /// Returns the values that are known of a new row.
     fn known(&self, info: &TableInfo, row: &NewRow) -> Row {
         let is_generated = self.generates_id(info, row);
@@ -192,6 +211,14 @@ impl<H: Host> Run<'_, H> {
             || (insert.replaces && !info.children.is_empty())
             || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))
             || (handles_duplicates && (self.returning.is_some() || !info.has_primary_key()))
+        {
+            return Ok(None);
+        }
+        if self.omit_server_ids(info, rows)
+            && has_subquery(insert, rows)
+            && (self.returning.is_some()
+                || !insert.on_duplicate.is_empty()
+                || rows.iter().any(|row| !self.generates_id(info, row)))
         {
             return Ok(None);
         }
@@ -335,9 +362,10 @@ impl<H: Host> Run<'_, H> {
         row: &NewRow,
         defaulted: &[usize],
     ) -> Result<(Outcome, Option<Row>), H::Failure> {
-        let mut written = Cow::Borrowed(row);
-        defaulted.iter().for_each(|at| written.to_mut()[*at] = None);
-        let sql = insert_sql(info, false, self.ignores, std::slice::from_ref(&*written));
+        let mut written = row.clone();
+        defaulted.iter().for_each(|at| written[*at] = None);
+        self.omit_server_ids(info, std::slice::from_mut(&mut written));
+        let sql = insert_sql(info, false, self.ignores, std::slice::from_ref(&written));
         let outcome = self.host.write(&sql).await?;
         if outcome.affected == 0 {
             return Ok((outcome, None));

@@ -116,6 +116,20 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_returns_the_ids_that_a_cross_shard_insert_has_stored() -> Result<()> {
+        let (_cluster, [mut client, _]) = start("id INT AUTO_INCREMENT PRIMARY KEY, v INT").await?;
+        let mut returned = Vec::new();
+        for rows in ["(v) SELECT id FROM a", "VALUES (NULL, (SELECT MAX(id) FROM a)), (NULL, 0)"] {
+            returned.extend(
+                sql::rows(&mut client, &format!("INSERT INTO j {rows} RETURNING *")).await?,
+            );
+        }
+        assert_eq!(returned.len(), 6);
+        assert_eq!(returned, sql::rows(&mut client, "SELECT * FROM j ORDER BY id").await?);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_cross_shard_insert_reports_the_ids_that_its_rows_have() -> Result<()> {
         let columns = "id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE, v INT";
         let (_cluster, mut clients) = start(columns).await?;
@@ -132,6 +146,15 @@ mod slow {
             "REPLACE INTO j (u, v) SELECT id + 1, 7 FROM a",
             "INSERT INTO j (u, v) SELECT id + 50, (SELECT COUNT(*) FROM j) FROM a",
             "INSERT INTO j (u, v) VALUES (60, (SELECT MAX(id) FROM a))",
+            "INSERT INTO j VALUES (NULL, 61, (SELECT MAX(id) FROM a)), (0, 62, 0)",
+            "INSERT INTO j VALUES (NULL, 63, (SELECT MAX(id) FROM a)), (900, 64, 0), (DEFAULT, 65, 0)",
+            "INSERT INTO j VALUES ((SELECT NULL FROM a LIMIT 1), 66, 0)",
+            "INSERT INTO j SET id = NULL, u = 67, v = (SELECT MAX(id) FROM a)",
+            "INSERT INTO j (u) VALUES (67), (68) ON DUPLICATE KEY UPDATE v = (SELECT MIN(id) FROM a)",
+            "INSERT IGNORE INTO j VALUES (NULL, 69, (SELECT MAX(id) FROM a))",
+            "REPLACE INTO j VALUES (NULL, 69, (SELECT MIN(id) FROM a))",
+            "INSERT INTO j WITH b AS (SELECT id FROM a) SELECT 0, id + 80, 0 FROM b",
+            "INSERT INTO j SELECT NULL, id + 90, 0 FROM a UNION ALL SELECT NULL, 99, 0",
             "INSERT INTO j (u) SELECT 70 FROM a ON DUPLICATE KEY UPDATE v = j.id - j.id",
         ] {
             let mut results = Vec::new();
