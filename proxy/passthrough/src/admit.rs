@@ -14,6 +14,7 @@ use shardline_router::{
     privileges::{PrivilegeRequirement, required_privileges},
     template::{BindInput, Template},
 };
+use std::sync::Arc;
 
 /// Why a statement cannot run now.
 #[derive(Debug)]
@@ -114,14 +115,23 @@ impl Imports {
         }
     }
 
-    fn of_source(&self, source: ShardId) -> Option<&Import> {
+    pub(crate) fn of_source(&self, source: ShardId) -> Option<&Import> {
         self.all.iter().find(|import| import.route.source_id() == source)
     }
 
     fn pass_rows(&self, source: ShardId, plan: &mut Plan) -> Result<Option<&Import>, Denial> {
+        let has_variables = !self.trigger_variables(source).is_empty();
         match plan {
-            Plan::Single(single) => single.target = Target::Shard(source),
-            Plan::Write(_) | Plan::Scatter(_) => {}
+            Plan::Single(single) => {
+                single.target = Target::Shard(source);
+                single.traits.assigns_variables |= single.traits.writes && has_variables;
+            }
+            Plan::Write(write) => {
+                if let Some(load) = write.load.as_mut().filter(|_| has_variables) {
+                    Arc::make_mut(load).assigns_variables = true;
+                }
+            }
+            Plan::Scatter(_) => {}
             _ => {
                 let reason = "this statement cannot pass through to the old server of an import";
                 return Err(refused(reason.into(), "run it after `shardline import cutover`"));

@@ -56,6 +56,29 @@ pub struct Conversion {
 }
 
 impl Conversion {
+    /// Whether a typed literal means the same as the converted value in every expression.
+    pub fn is_optional(&self) -> bool {
+        const ENDINGS: [&str; 12] = [
+            "int",
+            "integer",
+            "bool",
+            "boolean",
+            "decimal",
+            "numeric",
+            "char",
+            "text",
+            "date",
+            "time",
+            "timestamp",
+            "blob",
+        ];
+        let declared = self.declared.to_ascii_lowercase();
+        let name = declared.split(['(', ' ']).next().unwrap_or_default();
+        ENDINGS.iter().any(|it| name.ends_with(it))
+            && !name.ends_with("point")
+            && !declared.contains("zerofill")
+    }
+
     /// Returns the statement that creates the function.
     pub fn create(&self) -> String {
         let Self { function, declared, .. } = self;
@@ -130,33 +153,28 @@ impl Frame {
 
     /// Returns `text` as SQL, with the variables' current values substituted.
     pub fn written(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.substitute(text, catalog, std::iter::empty(), &self.conversions)
+        self.substitute(text, catalog, std::iter::empty(), false)
     }
 
     /// Like [`Frame::written`], for a statement that may assign variables to columns.
     pub fn statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.statement_with(text, catalog, &self.conversions)
+        self.statement_with(text, catalog, false)
     }
 
-    /// Like [`Frame::statement`], for a server without [`Frame::conversions`]. A variable in the
+    /// Like [`Frame::statement`], without the conversions that are optional. A variable in the
     /// select list then has the type of its value.
     pub fn portable_statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.statement_with(text, catalog, &[])
+        self.statement_with(text, catalog, true)
     }
 
-    fn statement_with(
-        &self,
-        text: &SqlTemplate,
-        catalog: &Catalog,
-        conversions: &[Option<Conversion>],
-    ) -> Vec<u8> {
+    fn statement_with(&self, text: &SqlTemplate, catalog: &Catalog, is_portable: bool) -> Vec<u8> {
         let database = self.strings.database.as_deref();
         let columns = text.destinations.iter().map(|it| it.as_ref()?.column(catalog, database));
         self.substitute(
             text,
             catalog,
             columns.map(|column| Some(DataType::of(&column?.column_type).storage())),
-            conversions,
+            is_portable,
         )
     }
 
@@ -165,7 +183,7 @@ impl Frame {
         text: &SqlTemplate,
         catalog: &Catalog,
         mut destinations: impl Iterator<Item = Option<Storage>>,
-        conversions: &[Option<Conversion>],
+        is_portable: bool,
     ) -> Vec<u8> {
         let strings = Strings::of(self, text, catalog);
         let mut sql = Vec::new();
@@ -178,6 +196,9 @@ impl Frame {
                 Part::Value(variable, form) => (*variable, *form),
             };
             let Some(value) = self.values.get(variable) else { continue };
+            let conversion = self.conversions.get(variable).and_then(Option::as_ref);
+            let is_omitted = is_portable && conversion.is_some_and(Conversion::is_optional);
+            let form = if is_omitted && form == ValueForm::Shown { ValueForm::Typed } else { form };
             let destination = destinations.next().flatten();
             let string = strings.sql(variable, form, destination);
             let text = string.unwrap_or_else(|| match (form, destination) {
@@ -190,7 +211,7 @@ impl Frame {
                 (ValueForm::Number, _) => value.operand(),
                 (ValueForm::Text, _) => value.assigned(Storage::Text),
                 (ValueForm::Json, _) => value.json_argument(),
-                (ValueForm::Shown, _) => match conversions.get(variable) {
+                (ValueForm::Shown, _) => match self.conversions.get(variable) {
                     Some(Some(Conversion { function, .. })) => {
                         format!("{function}({})", value.typed())
                     }

@@ -91,6 +91,9 @@ mod slow {
         let order =
             sql::value(&mut clients[0], "SELECT GROUP_CONCAT(u ORDER BY id) FROM j").await?;
         assert_eq!(order, "0,1,2,3,4");
+
+        sql::run(&mut clients[0], &["INSERT INTO j VALUES (500, 5), (NULL, 6)"]).await?;
+        assert_eq!(sql::value(&mut clients[0], "SELECT LAST_INSERT_ID()").await?, "501");
         Ok(())
     }
 

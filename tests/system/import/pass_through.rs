@@ -21,6 +21,10 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
             "INSERT INTO shop.gone VALUES (1)",
             "CREATE PROCEDURE shop.shows(name VARCHAR(9)) BEGIN DECLARE n DECIMAL(5,2) DEFAULT 1.5; \
              SELECT n, name, id FROM t; END",
+            "CREATE PROCEDURE shop.member(e ENUM('a', 'b')) SELECT e + 0",
+            "CREATE TABLE shop.summed (v INT PRIMARY KEY)",
+            "CREATE TRIGGER shop.adds BEFORE INSERT ON shop.summed FOR EACH ROW \
+             SET @sum = COALESCE(@sum, 0) + NEW.v",
             "CREATE FUNCTION shop.sets() RETURNS INT DETERMINISTIC BEGIN SET @z = 42; RETURN 1; END",
             "CREATE PROCEDURE shop.books(day DATE) BEGIN DECLARE last DATE; \
              DECLARE EXIT HANDLER FOR SQLEXCEPTION ROLLBACK; START TRANSACTION; \
@@ -39,6 +43,15 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
     sql::run(&mut app, &["USE shop", "BEGIN", WRITE]).await?;
     assert_eq!(sql::rows(&mut app, "SELECT sets(), 2").await?, [["1", "2"]]);
     sql::run(&mut app, &["ROLLBACK"]).await?;
+    assert_eq!(sql::error_of(&mut app, "CALL member('b')").await?, 1370);
+    for v in ["1", "2", "3"] {
+        let insert = format!("INSERT INTO shop.summed VALUES ({v})");
+        let mut other = cluster.connect().await?;
+        sql::run(&mut other, &[&insert]).await?;
+        assert_eq!(sql::value(&mut other, "SELECT @sum + 0").await?, v);
+        sql::run(&mut app, &["SET @sum = 0", &insert.replace(')', "0)")]).await?;
+        assert_eq!(sql::value(&mut app, "SELECT @sum DIV 10").await?, v);
+    }
     table_locks(&mut app, &mut direct).await?;
     snapshots(&mut app, &mut direct).await?;
 

@@ -83,7 +83,11 @@ impl Session {
                 drop(catalog);
                 let scope = self.begin_scope()?;
                 let run = async {
-                    let conversions = self.result_conversions(&program).await?;
+                    // Only a call that is made has a value, which can stand for its type.
+                    let makes_all =
+                        !program.steps.iter().any(|it| matches!(it, Step::SkipUnless(..)));
+                    let is_portable = makes_all && !self.has_conversions();
+                    let conversions = self.result_conversions(&program, is_portable).await?;
                     let mut slots = nulls(&conversions);
                     self.run_steps(&program, &conversions, &mut slots).await?;
                     let edits = program.result.edits(&slots);
@@ -128,12 +132,14 @@ impl Session {
     async fn result_conversions(
         &mut self,
         program: &Program,
+        is_portable: bool,
     ) -> Result<Conversions, ProcedureStepError> {
         let mut conversions = vec![None; program.slots];
         for (slot, name) in program.calls() {
             let conversion = self.result_conversion(name).await?;
-            conversions[slot] =
-                conversion.filter(|_| program.needs_types && self.has_conversions());
+            let needed =
+                conversion.filter(|it| program.needs_types && !(is_portable && it.is_optional()));
+            conversions[slot] = needed.map(|it| it.function);
         }
         Ok(conversions)
     }
@@ -184,7 +190,7 @@ impl Session {
     ) -> Result<TextResult, ProcedureStepError> {
         let mut conversions = Vec::new();
         for item in items {
-            conversions.push(self.result_conversions(&item.program).await?);
+            conversions.push(self.result_conversions(&item.program, false).await?);
         }
         let empty: Vec<_> = conversions.iter().map(nulls).collect();
         let read = self.rows(&calls::row_query(sql, self.exec.mode, items, &empty)).await?;

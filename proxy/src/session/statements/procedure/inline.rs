@@ -1,6 +1,10 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use super::{ProcedureStepError, context::ProcedureDefinition, frame::Frame};
+use super::{
+    ProcedureStepError,
+    context::ProcedureDefinition,
+    frame::{Conversion, Frame},
+};
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
@@ -210,11 +214,11 @@ impl Session {
         Ok(ProcedureDefinition { definer, ..self.definition(Routine::Function, name).await? })
     }
 
-    /// Returns the name of the conversion to a function's result type.
+    /// Returns the conversion to a function's result type.
     pub(super) async fn result_conversion(
         &mut self,
         name: &TableName,
-    ) -> Result<Option<String>, ProcedureStepError> {
+    ) -> Result<Option<Conversion>, ProcedureStepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
         let result = frame.procedure.variables.get(frame.procedure.parameters.len());
@@ -222,7 +226,7 @@ impl Session {
         frame.conversions = vec![result.and_then(|it| self.conversion(&it.kind))];
         self.leave_context(before);
         self.prepare_conversions(&frame.conversions).await;
-        Ok(frame.conversions.pop().flatten().map(|conversion| conversion.function))
+        Ok(frame.conversions.pop().flatten())
     }
 
     /// Evaluates the arguments, interprets a function, and returns its result as SQL.
