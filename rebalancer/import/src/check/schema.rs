@@ -481,12 +481,14 @@ async fn check_objects(
             if let Some(change) = dialect.changed_defaults.in_program(&object.definition) {
                 report_collation(&format!("{word} {name}"), &change, dialect, report);
             }
-            if !settings.follows_only && reads_client_account(&object) {
+            for function in
+                connection_functions(&object).into_iter().filter(|_| !settings.follows_only)
+            {
                 let message = format!(
-                    "The {word} {name} calls USER(), which is the import's account in statements \
-                     that pass through."
+                    "The {word} {name} calls {function}(), which describes the import's connection \
+                     in statements that pass through."
                 );
-                let fix = "If it needs the application's account, keep the application on the old \
+                let fix = "If it needs the application's value, keep the application on the old \
                            server until the cutover.";
                 report.add(Warning, "object", message, fix);
             }
@@ -510,17 +512,21 @@ async fn check_objects(
     Ok(())
 }
 
-/// Whether an object that runs on the source calls `USER()` or a synonym.
-fn reads_client_account(object: &Object) -> bool {
+/// Returns the functions with which an object that runs on the source asks about its client.
+fn connection_functions(object: &Object) -> Vec<&'static str> {
+    const NAMES: [&str; 4] = ["USER", "SESSION_USER", "SYSTEM_USER", "CONNECTION_ID"];
     let mode = SqlMode::parse(object.sql_mode()).unwrap_or_default();
-    let Ok(tokens) = Lexer::tokenize(object.definition.create.as_bytes(), mode) else {
-        return false;
+    let tokens = Lexer::tokenize(object.definition.create.as_bytes(), mode).ok();
+    let runs_in_proxy = matches!(object.kind, ObjectKind::Procedure | ObjectKind::Event);
+    let Some(tokens) = tokens.filter(|_| !runs_in_proxy) else { return Vec::new() };
+    let is_called = |name: &&str| {
+        (2..tokens.len()).any(|at| {
+            tokens.is_keyword(at - 2, name)
+                && tokens.text(at - 1) == b"("
+                && tokens.text(at) == b")"
+        })
     };
-    let is_name =
-        |at| ["USER", "SESSION_USER", "SYSTEM_USER"].iter().any(|it| tokens.is_keyword(at, it));
-    !matches!(object.kind, ObjectKind::Procedure | ObjectKind::Event)
-        && (2..tokens.len())
-            .any(|at| is_name(at - 2) && tokens.text(at - 1) == b"(" && tokens.text(at) == b")")
+    NAMES.into_iter().filter(is_called).collect()
 }
 
 /// Reads an object. A server shows the definition of a view whose tables are gone, but no columns.
