@@ -59,6 +59,34 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_staged_replace_keeps_the_rows_that_it_reads() -> Result<()> {
+        let columns = "id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE, v INT";
+        let (_cluster, mut clients) = start(columns).await?;
+        for client in &mut clients {
+            sql::run(client, &["INSERT INTO j SELECT id, id, 0 FROM a"]).await?;
+        }
+        for sharding in ["", "SHARD BY HASH (id)", "SHARD BY HASH (u)", "BROADCAST"] {
+            if !sharding.is_empty() {
+                sql::run(&mut clients[0], &[format!("ALTER TABLE j {sharding}")]).await?;
+            }
+            for statement in [
+                "REPLACE INTO j SELECT id, u, v + 1 FROM j JOIN a USING (id)",
+                "REPLACE INTO j VALUES (1, 1, (SELECT MAX(id) FROM a))",
+            ] {
+                let mut results = Vec::new();
+                for client in &mut clients {
+                    client.query_drop(statement).await?;
+                    let affected = client.affected_rows();
+                    results
+                        .push((affected, sql::rows(client, "SELECT * FROM j ORDER BY id").await?));
+                }
+                assert_eq!(results[0], results[1], "{sharding}: {statement}");
+            }
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn inserts_after_a_rolled_back_reshard_neither_deadlock_nor_reuse_ids() -> Result<()> {
         let (cluster, [mut client, _]) =
             start("id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE").await?;

@@ -186,8 +186,10 @@ impl Executor {
         let rows = scratch.query(&ids.count).await?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
         let ended = scratch.connection.query_ok(b"ROLLBACK").await;
-        // A warning means that the storage engine is nontransactional.
-        if ended.map_err(|error| scratch.failure(error))?.warnings > 0 {
+        // A warning means that the storage engine is nontransactional. In a temporary table, MariaDB's
+        // rollback also loses a row that was deleted and inserted again, as by REPLACE.
+        let may_delete = filled(plan).is_some_and(|(outcome, _)| outcome.gone.is_some());
+        if ended.map_err(|error| scratch.failure(error))?.warnings > 0 || may_delete {
             ids.restore.iter().for_each(|sql| scratch.defer(sql));
         }
         Ok(Trial { rows: new.max(tried), has_generated })
