@@ -39,6 +39,11 @@ impl Outcome {
     }
 }
 
+/// The AUTO_INCREMENT column of a single table.
+fn server_id(info: &TableInfo) -> Option<usize> {
+    info.table.auto_increment.filter(|_| matches!(info.table.kind, TableKind::Single { .. }))
+}
+
 /// Whether an expression of these rows, or of ON DUPLICATE KEY UPDATE, may have a subquery.
 fn has_subquery(insert: &Insert, rows: &[NewRow]) -> bool {
     let open = rows.iter().flatten().flatten().filter(|it| it.value.is_none()).map(|it| &it.sql);
@@ -150,12 +155,10 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Leaves out the ids that a single table's server generates, since a step that reads other shards
-    /// can have those only if it does not name the column. Returns whether it is such a table.
-    fn omit_server_ids(&self, info: &TableInfo, rows: &mut [NewRow]) -> bool {
-        let is_single = matches!(info.table.kind, TableKind::Single { .. });
-        let Some(id) = info.table.auto_increment.filter(|_| is_single) else { return false };
+    /// can have those only if it does not name the column.
+    fn omit_server_ids(&self, info: &TableInfo, rows: &mut [NewRow]) {
+        let Some(id) = server_id(info) else { return };
         rows.iter_mut().filter(|row| self.generates_id(info, row)).for_each(|row| row[id] = None);
-        true
     }
 
     /// Returns the values that are known of a new row.
@@ -214,14 +217,12 @@ impl<H: Host> Run<'_, H> {
         {
             return Ok(None);
         }
-        if self.omit_server_ids(info, rows)
-            && has_subquery(insert, rows)
-            && (self.returning.is_some()
-                || !insert.on_duplicate.is_empty()
-                || rows.iter().any(|row| !self.generates_id(info, row)))
-        {
+        // A response with rows has no insert id.
+        let loses_id = self.returning.is_some() && insert.query.is_some();
+        if server_id(info).is_some() && (loses_id || has_subquery(insert, rows)) {
             return Ok(None);
         }
+        self.omit_server_ids(info, rows);
         self.resolve(insert, rows, &checked).await?;
         let values: Option<Vec<Row>> =
             rows.iter().map(|row| self.checked_values(info, row)).collect();
@@ -277,7 +278,9 @@ impl<H: Host> Run<'_, H> {
                 },
             );
         }
-        if wanted.iter().any(|at| info.table.columns[*at].generated) {
+        if wanted.iter().any(|at| info.table.columns[*at].generated)
+            || (server_id(info).is_some() && has_subquery(insert, std::slice::from_ref(row)))
+        {
             wanted = (0..row.len()).collect();
         }
         wanted.sort_unstable();

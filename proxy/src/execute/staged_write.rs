@@ -200,7 +200,9 @@ impl Executor {
         // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "READ WRITE" } else { "READ ONLY" };
         scratch.defer_transaction(&self.staging_state()?, access)?;
-        let sets_id = sets_insert_id(run.outgoing.sql());
+        // A response with rows has no insert id.
+        let sets_id =
+            sets_insert_id(run.outgoing.sql()) || (run.traits.returns_rows && numbered.is_some());
         if sets_id {
             scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id));
         }

@@ -149,14 +149,30 @@ mod slow {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_returns_the_ids_that_a_cross_shard_insert_has_stored() -> Result<()> {
         let (_cluster, [mut client, _]) = start("id INT AUTO_INCREMENT PRIMARY KEY, v INT").await?;
-        let mut returned = Vec::new();
-        for rows in ["(v) SELECT id FROM a", "VALUES (NULL, (SELECT MAX(id) FROM a)), (NULL, 0)"] {
-            returned.extend(
-                sql::rows(&mut client, &format!("INSERT INTO j {rows} RETURNING *")).await?,
-            );
+        for _ in ["single", "sharded"] {
+            for rows in
+                ["(v) SELECT id FROM a", "VALUES (NULL, (SELECT MAX(id) FROM a)), (NULL, 0)"]
+            {
+                let mut returned =
+                    sql::rows(&mut client, &format!("INSERT INTO j {rows} RETURNING *")).await?;
+                assert_eq!(
+                    sql::value(&mut client, "SELECT LAST_INSERT_ID()").await?,
+                    returned[0][0]
+                );
+                returned.sort();
+                let stored = sql::rows(&mut client, "SELECT * FROM j ORDER BY CONCAT(id)").await?;
+                assert_eq!(returned, stored);
+                sql::run(&mut client, &["DELETE FROM j"]).await?;
+            }
+            sql::run(
+                &mut client,
+                &[
+                    "DROP TABLE j",
+                    "CREATE TABLE j (id INT AUTO_INCREMENT PRIMARY KEY, v INT) SHARD BY HASH (v)",
+                ],
+            )
+            .await?;
         }
-        assert_eq!(returned.len(), 6);
-        assert_eq!(returned, sql::rows(&mut client, "SELECT * FROM j ORDER BY id").await?);
         Ok(())
     }
 
