@@ -45,7 +45,7 @@ struct StagedResponse {
     forwarded: ForwardedResponse,
     capabilities: Capabilities,
     insert_id: InsertId,
-    /// LAST_INSERT_ID() after a statement that calls LAST_INSERT_ID(expr).
+    /// LAST_INSERT_ID() after a statement that may generate ids, or calls LAST_INSERT_ID(expr).
     last_insert_id: Option<u64>,
 }
 
@@ -200,9 +200,8 @@ impl Executor {
         // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "READ WRITE" } else { "READ ONLY" };
         scratch.defer_transaction(&self.staging_state()?, access)?;
-        // A response with rows has no insert id.
-        let sets_id =
-            sets_insert_id(run.outgoing.sql()) || (run.traits.returns_rows && numbered.is_some());
+        // The response does not tell a generated id from an explicit one, and has neither with RETURNING.
+        let sets_id = numbered.is_some() || sets_insert_id(run.outgoing.sql());
         if sets_id {
             scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id));
         }

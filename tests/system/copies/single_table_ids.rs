@@ -59,6 +59,19 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn last_insert_id_follows_an_id_generated_after_an_explicit_one() -> Result<()> {
+        let (_cluster, [mut client, _]) = start("id INT AUTO_INCREMENT PRIMARY KEY").await?;
+        let statements = [
+            "ALTER TABLE j SHARD BY HASH (id)",
+            "INSERT INTO j SELECT IF(id = 1, 5000, NULL) FROM a ORDER BY id",
+            "INSERT INTO j SELECT id + 5003 FROM a",
+        ];
+        sql::run(&mut client, &statements).await?;
+        assert_eq!(sql::value(&mut client, "SELECT LAST_INSERT_ID()").await?, "5001");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_staged_replace_keeps_the_rows_that_it_reads() -> Result<()> {
         let columns = "id INT AUTO_INCREMENT PRIMARY KEY, u INT UNIQUE, v INT";
         let (_cluster, mut clients) = start(columns).await?;

@@ -206,12 +206,6 @@ impl Executor {
     ) -> Result<InsertId, Failure> {
         // Without generated ids, an insert id from the server comes from LAST_INSERT_ID(expr).
         let Some((outcome, ids)) = filled(plan) else { return Ok(InsertId::FromServer) };
-        // The trial run has generated ids. One that follows a higher explicit id is beyond the range.
-        let has_generated = range.is_some()
-            && matches!(
-                ids.source,
-                IdSource::SequenceAboveCounter(_) | IdSource::Unreserved { .. }
-            );
         let range = range.unwrap_or(0..0);
         let sql = ids.given.replace("{first}", &range.start.to_string());
         let sql = sql.replace("{end}", &range.end.to_string());
@@ -229,7 +223,7 @@ impl Executor {
             }
         }
         Ok(match generated {
-            0 if ids.generates && !has_generated => InsertId::Explicit {
+            0 if ids.generates => InsertId::Explicit {
                 shown: end.last_insert_id,
                 high: 0,
                 table: outcome.id,
