@@ -120,7 +120,7 @@ impl Imports {
     }
 
     fn pass_rows(&self, source: ShardId, plan: &mut Plan) -> Result<Option<&Import>, Denial> {
-        let has_variables = !self.trigger_variables(source).is_empty();
+        let has_variables = self.trigger_state(source).is_some();
         match plan {
             Plan::Single(single) => {
                 single.target = Target::Shard(source);

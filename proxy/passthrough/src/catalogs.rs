@@ -1,6 +1,6 @@
 //! Chooses the catalog that a statement is planned with during an import. No I/O.
 
-use crate::Imports;
+use crate::{Imports, triggers::TriggerState};
 use shardline_backend::import_sources::source_shard;
 use shardline_model::{
     catalog::{Catalog, Database, Table, TableKind},
@@ -8,16 +8,8 @@ use shardline_model::{
     id::{Epoch, ShardId, TableId},
     import::{ImportRoute, Side},
 };
-use shardline_router::{
-    lexer::{Lexer, SqlMode, TokenKind},
-    named_tables::NamedTables,
-    plan::TableName,
-    view::SessionView,
-};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use shardline_router::{named_tables::NamedTables, plan::TableName, view::SessionView};
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Marks the `planned` epoch of a source's catalog, which is the plan cache key.
 const OF_SOURCE: u64 = 1 << 62;
@@ -36,8 +28,8 @@ pub(crate) struct Import {
     on_source: Databases,
     /// Those of its databases that have triggers, without them.
     without_triggers: Databases,
-    /// The user variables that those triggers name, separated by commas.
-    pub(crate) trigger_variables: String,
+    /// The session state that those triggers use.
+    triggers: TriggerState,
 }
 
 /// What the choice needs to know about a session.
@@ -61,19 +53,6 @@ pub fn source_of(catalog: &Catalog) -> Option<ShardId> {
 fn map_tables(database: &Database, change: impl Fn(&Table) -> Table) -> Database {
     let tables = database.tables.iter().map(|(name, it)| (name.clone(), Arc::new(change(it))));
     Database { tables: tables.collect(), ..database.clone() }
-}
-
-fn trigger_variables(route: &ImportRoute, catalog: &Catalog) -> String {
-    let tables = catalog.tables().filter(|table| route.has(&table.database));
-    let mut names = BTreeSet::new();
-    for trigger in tables.flat_map(|table| table.triggers()) {
-        let mode = SqlMode::default().changed_to(&trigger.sql_mode).unwrap_or_default();
-        let Ok(tokens) = Lexer::tokenize(trigger.body.as_bytes(), mode) else { continue };
-        let variables =
-            (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::UserVariable));
-        names.extend(variables.map(|at| String::from_utf8_lossy(tokens.text(at)).into_owned()));
-    }
-    Vec::from_iter(names).join(",")
 }
 
 impl Import {
@@ -103,8 +82,8 @@ impl Import {
                 without_triggers.insert(name.clone(), Arc::new(stripped));
             }
         }
-        let trigger_variables = trigger_variables(&route, catalog);
-        Self { route, since, on_source, without_triggers, trigger_variables }
+        let triggers = TriggerState::of(&route, catalog);
+        Self { route, since, on_source, without_triggers, triggers }
     }
 
     /// Builds the source's catalog. It has all `named` tables, as the copy's schema may be behind.
@@ -147,9 +126,9 @@ impl Imports {
         self.all.iter().find(|import| import.route.has(database))
     }
 
-    /// Returns the user variables that a write to this source may assign through its triggers.
-    pub fn trigger_variables(&self, source: ShardId) -> &str {
-        self.of_source(source).map_or("", |import| &import.trigger_variables)
+    /// Returns the session state that this source's triggers use, if they use any.
+    pub fn trigger_state(&self, source: ShardId) -> Option<&TriggerState> {
+        self.of_source(source).map(|import| &import.triggers).filter(|state| state.is_any())
     }
 
     /// The routes of the imports whose statements pass through.

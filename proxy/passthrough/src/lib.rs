@@ -9,6 +9,7 @@ mod catalogs;
 pub mod hold;
 pub mod locks;
 pub mod sampler;
+pub mod triggers;
 
 use arc_swap::ArcSwapOption;
 use catalogs::Import;

@@ -8,7 +8,7 @@ use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use shardline_router::plan::TableName;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -89,6 +89,8 @@ pub(crate) struct Memos {
         Memo<shardline_model::id::TableId, Arc<[shardline_rowwise::ExactColumn]>>,
     /// The collation of a view's strings.
     pub(crate) view_collations: Memo<shardline_model::id::TableId, String>,
+    /// The user variables that the routines of an import's source name.
+    pub(crate) source_variables: Memo<shardline_model::id::ShardId, Arc<BTreeSet<String>>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

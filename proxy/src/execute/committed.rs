@@ -109,7 +109,9 @@ impl Executor {
         if connection.query_ok(sql::COMMIT.as_bytes()).await.is_err() {
             connection.poison();
         }
-        if run.traits.assigns_variables && !failed {
+        if run.traits.assigns_variables && failed {
+            self.read_back_after_error(&mut connection, run.outgoing.sql()).await;
+        } else if run.traits.assigns_variables {
             self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
         }
         self.leave(connection, Access::READ, false).await?;

@@ -6,7 +6,7 @@ use crate::{
         SqlError,
         failure::{BackendFailure, Failure},
     },
-    execute::Executor,
+    execute::{Executor, source_triggers},
 };
 use bytes::Bytes;
 use shardline_backend::{
@@ -412,33 +412,57 @@ impl Executor {
             .unsure(&state)
     }
 
-    /// Reads back the variables that a statement assigned on its connection.
+    /// Reads back what a statement assigned on its connection.
     pub(crate) async fn read_back_variables(
         &mut self,
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), Failure> {
-        let variables = self.state.volatile_variables().to_vec();
-        let mut server = ServerPart { variables, ..ServerPart::default() };
-        let of_functions = std::mem::take(&mut self.function_variables);
-        for text in [sql, of_functions.as_bytes()] {
-            server.user_variables.extend(user_variables_of(text, self.mode));
-        }
-        let shard = connection.shard();
-        if let Err(error) = self.read_back_numbers(connection, sql).await {
-            return Err(self.lost(shard, super::transaction::Access::READ, error).await);
-        }
-        if server.user_variables.is_empty() && server.variables.is_empty() {
-            return Ok(());
-        }
-        match server.read_back(connection, self.state.clone()).await {
-            Ok((state, _)) => {
-                connection.note_applied(state.clone());
-                self.state = state;
-                Ok(())
+        let read = async {
+            self.read_back_numbers(connection, sql).await?;
+            self.read_assigned(connection, sql).await
+        };
+        match read.await {
+            Ok(()) => Ok(()),
+            Err(failure) => {
+                Err(self.lost(connection.shard(), super::transaction::Access::READ, failure).await)
             }
-            Err(failure) => Err(self.lost(shard, super::transaction::Access::READ, failure).await),
         }
+    }
+
+    /// Reads back the variables that a statement assigned before it failed, as a server keeps them.
+    pub(crate) async fn read_back_after_error(
+        &mut self,
+        connection: &mut BackendConnection,
+        sql: &[u8],
+    ) {
+        if !connection.is_broken() && self.read_assigned(connection, sql).await.is_err() {
+            connection.poison();
+        }
+    }
+
+    /// Reads the variables that the statement, or a stored program that it ran, may have assigned.
+    async fn read_assigned(
+        &mut self,
+        connection: &mut BackendConnection,
+        sql: &[u8],
+    ) -> Result<(), BackendFailure> {
+        let of_functions = std::mem::take(&mut self.function_variables);
+        let of_triggers = match connection.shard().is_import_source() {
+            true => Box::pin(source_triggers::variables(self, connection)).await?,
+            false => String::new(),
+        };
+        let texts = [sql, of_functions.as_bytes(), of_triggers.as_bytes()];
+        let server = ServerPart {
+            variables: self.state.volatile_variables().to_vec(),
+            user_variables: texts.iter().flat_map(|it| user_variables_of(it, self.mode)).collect(),
+            ..ServerPart::default()
+        };
+        if !server.user_variables.is_empty() || !server.variables.is_empty() {
+            (self.state, _) = server.read_back(connection, self.state.clone()).await?;
+            connection.note_applied(self.state.clone());
+        }
+        Ok(())
     }
 }
 

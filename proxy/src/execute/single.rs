@@ -381,8 +381,7 @@ impl Executor {
         let is_answered = !matches!(outcome, Err(Failure::Sql(_)));
         self.count_passed(&mut connection, run.traits, &end).await;
         if run.traits.assigns_variables && failed {
-            connection
-                .note_applied(self.unsure_of_variables(self.state.clone(), run.outgoing.sql()));
+            Box::pin(self.read_back_after_error(&mut connection, run.outgoing.sql())).await;
         } else if run.traits.assigns_variables {
             Box::pin(self.read_back_variables(&mut connection, run.outgoing.sql())).await?;
         }

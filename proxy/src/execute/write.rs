@@ -345,8 +345,14 @@ impl Executor {
             self.fetch_warnings(&mut connection, *count).await;
             self.diagnostics.renumber(before, numbers);
         }
-        if answer.is_ok() && plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
-            self.read_back_variables(&mut connection, sql).await?;
+        if plan.load.as_ref().is_some_and(|load| load.assigns_variables) {
+            match &answer {
+                Ok(_) => self.read_back_variables(&mut connection, sql).await?,
+                Err(BackendFailure::Told(_)) => {
+                    self.read_back_after_error(&mut connection, sql).await;
+                }
+                Err(_) => {}
+            }
         }
         Ok(AnsweredPart { sql, connection, answer })
     }

@@ -22,9 +22,6 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
             "CREATE PROCEDURE shop.shows(name VARCHAR(9)) BEGIN DECLARE n DECIMAL(5,2) DEFAULT 1.5; \
              SELECT n, name, id FROM t; END",
             "CREATE PROCEDURE shop.member(e ENUM('a', 'b')) SELECT e + 0",
-            "CREATE TABLE shop.summed (v INT PRIMARY KEY)",
-            "CREATE TRIGGER shop.adds BEFORE INSERT ON shop.summed FOR EACH ROW \
-             SET @sum = COALESCE(@sum, 0) + NEW.v",
             "CREATE FUNCTION shop.sets() RETURNS INT DETERMINISTIC BEGIN SET @z = 42; RETURN 1; END",
             "CREATE PROCEDURE shop.books(day DATE) BEGIN DECLARE last DATE; \
              DECLARE EXIT HANDLER FOR SQLEXCEPTION ROLLBACK; START TRANSACTION; \
@@ -44,14 +41,6 @@ async fn locks_and_snapshots_include_direct_clients() -> Result<()> {
     assert_eq!(sql::rows(&mut app, "SELECT sets(), 2").await?, [["1", "2"]]);
     sql::run(&mut app, &["ROLLBACK"]).await?;
     assert_eq!(sql::error_of(&mut app, "CALL member('b')").await?, 1370);
-    for v in ["1", "2", "3"] {
-        let insert = format!("INSERT INTO shop.summed VALUES ({v})");
-        let mut other = cluster.connect().await?;
-        sql::run(&mut other, &[&insert]).await?;
-        assert_eq!(sql::value(&mut other, "SELECT @sum + 0").await?, v);
-        sql::run(&mut app, &["SET @sum = 0", &insert.replace(')', "0)")]).await?;
-        assert_eq!(sql::value(&mut app, "SELECT @sum DIV 10").await?, v);
-    }
     table_locks(&mut app, &mut direct).await?;
     snapshots(&mut app, &mut direct).await?;
 
@@ -117,4 +106,49 @@ async fn snapshots(app: &mut Conn, direct: &mut Conn) -> Result<()> {
     sql::run(direct, &[WRITE]).await?;
     ensure!(sql::value(app, READ).await? == sql::value(direct, READ).await?);
     Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn triggers_use_the_state_of_the_writing_session() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.ids (id INT AUTO_INCREMENT PRIMARY KEY)",
+                "CREATE TABLE shop.t (v INT PRIMARY KEY, parent INT)",
+                "CREATE PROCEDURE shop.counts() SET @calls = COALESCE(@calls, 0) + 1",
+                "CREATE FUNCTION shop.adds(v INT) RETURNS INT DETERMINISTIC \
+                 BEGIN CALL counts(); RETURN @sum := COALESCE(@sum, 0) + v; END",
+                "CREATE TRIGGER shop.fills BEFORE INSERT ON shop.t FOR EACH ROW \
+                 BEGIN SET @own = adds(NEW.v), NEW.parent = LAST_INSERT_ID(); END",
+            ])
+            .await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let (mut first, mut second) = tokio::try_join!(cluster.connect(), cluster.connect())?;
+        const STATE: &str = "SELECT @own + 0, @sum + 0, @calls + 0";
+
+        sql::run(&mut first, &["INSERT INTO shop.ids VALUES ()"]).await?;
+        sql::run(&mut second, &["INSERT INTO shop.ids VALUES ()"]).await?;
+        sql::run(&mut first, &["INSERT INTO shop.t (v) VALUES (1), (2)"]).await?;
+        sql::run(&mut second, &["INSERT INTO shop.t (v) VALUES (10)"]).await?;
+        assert_eq!(sql::rows(&mut first, STATE).await?, [["3", "3", "2"]]);
+        assert_eq!(sql::rows(&mut second, STATE).await?, [["10", "10", "1"]]);
+
+        // A failed statement keeps its assignments, for its own session only.
+        assert_eq!(sql::error_of(&mut first, "INSERT INTO shop.t (v) VALUES (10)").await?, 1062);
+        sql::run(&mut second, &["BEGIN", "INSERT INTO shop.t (v) VALUES (20)", "COMMIT"]).await?;
+        assert_eq!(sql::rows(&mut first, STATE).await?, [["13", "13", "3"]]);
+        assert_eq!(sql::rows(&mut second, STATE).await?, [["30", "30", "2"]]);
+
+        for insert in ["INSERT INTO shop.t (v) VALUES (30)", "INSERT INTO shop.t (v) VALUES (40)"] {
+            sql::run(&mut second, &["SET @calls = 0", insert]).await?;
+            assert_eq!(sql::value(&mut second, "SELECT @calls + 0").await?, "1");
+        }
+        let parents = "SELECT GROUP_CONCAT(parent ORDER BY v) FROM shop.t";
+        assert_eq!(sql::value(&mut first, parents).await?, "1,1,2,2,2,2");
+        Ok(())
+    }
 }

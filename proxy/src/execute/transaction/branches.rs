@@ -10,6 +10,7 @@ use crate::{
     execute::{
         Executor,
         relay::{Interruption, interruption},
+        source_triggers,
     },
 };
 use shardline_backend::{
@@ -213,6 +214,9 @@ impl Executor {
             && connection.can_log_time_zone()
         {
             preamble.push(time_zone_log::CALL.into());
+        }
+        if access.writes && connection.shard().is_import_source() {
+            preamble.extend(source_triggers::insert_id_statement(self, connection.shard()));
         }
         preamble
     }

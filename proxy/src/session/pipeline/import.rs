@@ -5,7 +5,7 @@ use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
     cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER, schema::texts},
     error::{SqlError, failure::Failure},
-    execute::{Executor, Position, statement::Statement},
+    execute::{Position, statement::Statement},
     session::Session,
 };
 use shardline_accounts::visibility::sees_table;
@@ -22,7 +22,6 @@ use shardline_passthrough::{
     hold,
     locks::{self, SourceLock},
     sampler::{self, Sample},
-    source_of,
 };
 use shardline_router::{
     plan::{LockedTable, Plan, SessionStatement, TableName},
@@ -87,18 +86,6 @@ fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>) -> Arc<Ca
     }
     let base = catalog.under.as_ref().unwrap_or(&catalog);
     with_facts(session, |facts| imports.passing_catalog(base, sql, facts)).unwrap_or(catalog)
-}
-
-/// Has a write that passes through read back the user variables of the source's triggers.
-#[cold]
-pub(super) fn note_trigger_variables(exec: &mut Executor, catalog: &Catalog) {
-    let Some(source) = source_of(catalog) else { return };
-    let imports = exec.shared.pass_through.imports(catalog, &exec.shared.pools);
-    let known = &mut exec.function_variables;
-    let wanted = imports.trigger_variables(source);
-    if !known.ends_with(wanted) {
-        known.extend([",", wanted]);
-    }
 }
 
 /// Applies the imports' routes to a plan. Returns whether it now runs on a source.

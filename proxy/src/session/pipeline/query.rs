@@ -398,9 +398,6 @@ impl Session {
             }
             None => self.exec.state.set_volatile_variables(&[]),
         }
-        if catalog.under.is_some() && template.traits().writes {
-            super::import::note_trigger_variables(&mut self.exec, catalog);
-        }
         self.exec.shared.statistics.read_trace_comment(&mut self.exec.observed, statement.sql);
         let limit = self.exec.state.variable("sql_select_limit");
         self.exec.values.select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
