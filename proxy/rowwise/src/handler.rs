@@ -255,7 +255,7 @@ fn compare(parts: impl Iterator<Item = (String, Vec<u8>)>, operator: &str) -> Ve
             (">", true) => Some(format!("{part} IS NOT NULL").into_bytes()),
             (">", false) => Some([format!("{part} > (").as_bytes(), &value, b")"].concat()),
             ("<", false) => {
-                Some([format!("({part} IS NULL OR {part} < (").as_bytes(), &value, b"))"].concat())
+                Some([format!("({part} <=> NULL OR {part} < (").as_bytes(), &value, b"))"].concat())
             }
             _ => None,
         };

@@ -374,7 +374,7 @@ impl Conversion {
         for (name, default) in &self.null_defaults {
             let name = quoted(name);
             statements.push(self.settings(|_| false, LENIENT, UTC));
-            statements.push(format!("UPDATE {STAGE} SET {name} = {default} WHERE {name} IS NULL"));
+            statements.push(format!("UPDATE {STAGE} SET {name} = {default} WHERE {name} <=> NULL"));
         }
         statements.push(match errors {
             Errors::Reported if self.is_in_place => {

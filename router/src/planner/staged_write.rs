@@ -289,7 +289,7 @@ impl WriteTarget {
         let new = match self.how.inserts() {
             Some(_) => copies.new_rows(),
             None => format!(
-                "FROM {own} a LEFT JOIN {} b USING ({name}) WHERE b.{name} IS NULL",
+                "FROM {own} a LEFT JOIN {} b USING ({name}) WHERE b.{name}<=>NULL",
                 copies.kept
             ),
         };
@@ -334,7 +334,8 @@ impl WriteTarget {
     }
 }
 
-/// SQL over the copy that the statement modifies, `a`, and the before image, `b`.
+/// SQL over the copy that the statement modifies, `a`, and the before image, `b`. It finds a missing
+/// row by `<=>NULL`, because `IS NULL` is also true of a zero date in a `NOT NULL` column.
 struct StagedCopies<'a> {
     table: &'a Table,
     own: String,
@@ -415,7 +416,7 @@ impl<'a> StagedCopies<'a> {
         let (owner, reads) = (self.owner(catalog, "b.")?, self.reads("b.", &columns));
         let first = quote_identifier(names.first().map(String::as_str).unwrap_or_default());
         Ok(Some(format!(
-            "SELECT {owner},{reads} FROM {} b LEFT JOIN {} a ON {key} WHERE a.{first} IS NULL OR NOT {}",
+            "SELECT {owner},{reads} FROM {} b LEFT JOIN {} a ON {key} WHERE a.{first}<=>NULL OR NOT {}",
             self.kept, self.own, self.same_key
         )))
     }
@@ -436,7 +437,7 @@ impl<'a> StagedCopies<'a> {
         let first = primary_key(self.table).and_then(|key| key.columns.first());
         match (&self.key, first) {
             (Some(key), Some(first)) => format!(
-                "FROM {own} a LEFT JOIN {kept} b ON {key} WHERE b.{} IS NULL OR NOT {}",
+                "FROM {own} a LEFT JOIN {kept} b ON {key} WHERE b.{}<=>NULL OR NOT {}",
                 quote_identifier(first),
                 self.same_key
             ),

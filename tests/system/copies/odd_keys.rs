@@ -68,3 +68,35 @@ async fn no_row_falls_between_two_chunks() -> Result<()> {
     }
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn staged_writes_keep_rows_whose_key_is_a_zero_date() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = ["CREATE DATABASE d", "USE d", "SET sql_mode = 'STRICT_ALL_TABLES'"];
+        sql::run(&mut client, &setup).await?;
+        for (kind, distribution) in [("DATE", "BROADCAST"), ("DATETIME(2)", "SHARD BY HASH (k)")] {
+            let statements = [
+                &format!(
+                    "CREATE TABLE t (a {kind}, n INT, k INT NOT NULL, u INT, PRIMARY KEY (a, n), \
+                     UNIQUE KEY (u)) {distribution}"
+                ),
+                "INSERT INTO t VALUES (0, 1, 1, 1), (0, 2, 2, 2), (0, 3, 3, 3)",
+                "DELETE FROM t WHERE k % 2 = 7 ORDER BY k LIMIT 1",
+                "DELETE FROM t WHERE k % 2 = 0 ORDER BY k LIMIT 1",
+                "UPDATE t SET u = u + 10 ORDER BY k LIMIT 1",
+                "INSERT INTO t SELECT a, n, k, u FROM t AS s WHERE k = 3 ON DUPLICATE KEY UPDATE u = 4",
+            ];
+            sql::run(&mut client, &statements).await?;
+            let rows = sql::rows(&mut client, "SELECT n, u FROM t ORDER BY n").await?;
+            assert_eq!(rows, [["1", "11"], ["3", "4"]], "{kind}");
+            let duplicate = "INSERT INTO t VALUES (0, 9, 9, 4)";
+            assert_eq!(sql::error_of(&mut client, duplicate).await?, 1062);
+            sql::run(&mut client, &["INSERT INTO t VALUES (0, 9, 9, 1)", "DROP TABLE t"]).await?;
+        }
+        Ok(())
+    }
+}

@@ -57,13 +57,13 @@ impl TargetIndex {
             a.reads.iter().zip(&b.reads).map(|(a, b)| format!("{a}<=>{b}")).collect();
         let (own, kept, same) = (&copies.own, &copies.kept, same.join(" AND "));
         let gone = format!(
-            "SELECT {},{} FROM {kept} b LEFT JOIN {own} a ON {key} WHERE {} AND (a.{first} IS NULL OR NOT ({same}))",
+            "SELECT {},{} FROM {kept} b LEFT JOIN {own} a ON {key} WHERE {} AND (a.{first}<=>NULL OR NOT ({same}))",
             b.owner,
             b.reads[..self.index.identifying_column_count()].join(","),
             self.present("b."),
         );
         let new = format!(
-            "SELECT {},{} FROM {own} a LEFT JOIN {kept} b ON {key} WHERE {} AND (b.{first} IS NULL OR NOT ({same}))",
+            "SELECT {},{} FROM {own} a LEFT JOIN {kept} b ON {key} WHERE {} AND (b.{first}<=>NULL OR NOT ({same}))",
             a.owner,
             a.reads.join(","),
             self.present("a."),

@@ -461,7 +461,7 @@ impl Altered<'_> {
         };
         let referenced = |at: usize| format!("p.{}", quote_identifier(&key.parent_columns[at]));
         Some(format!(
-            "SELECT 1 FROM (SELECT DISTINCT {} FROM {} WHERE {}) c LEFT JOIN {} p ON {} WHERE {} IS NULL LIMIT 1",
+            "SELECT 1 FROM (SELECT DISTINCT {} FROM {} WHERE {}) c LEFT JOIN {} p ON {} WHERE {}<=>NULL LIMIT 1",
             join(&|at| format!("{} AS k{at}", values[at]), ","),
             full_name(&name_of(self.old)),
             join(&|at| format!("{} IS NOT NULL", values[at]), " AND "),
