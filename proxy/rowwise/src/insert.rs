@@ -344,6 +344,10 @@ impl<H: Host> Run<'_, H> {
         row: &mut NewRow,
     ) -> Result<Vec<usize>, H::Failure> {
         let mut new = self.known(info, row);
+        // MariaDB shows an explicit NULL for the id as it is, and MySQL shows 0.
+        if let Some(id) = info.table.auto_increment.filter(|_| self.settings.mode.is_mariadb()) {
+            new[id] = row[id].as_ref().and_then(|it| it.value.clone());
+        }
         for (value, column) in new.iter_mut().zip(&info.table.columns).filter(|it| !it.1.generated)
         {
             value.get_or_insert_with(|| Value::implicit_default(column));

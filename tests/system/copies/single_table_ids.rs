@@ -59,6 +59,24 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_trigger_in_the_proxy_sees_the_id_that_a_server_shows() -> Result<()> {
+        let (_cluster, mut clients) = start("id INT AUTO_INCREMENT PRIMARY KEY, v INT").await?;
+        let mut seen = Vec::new();
+        for client in &mut clients {
+            let statements = [
+                "CREATE TRIGGER b BEFORE INSERT ON j FOR EACH ROW \
+                 SET NEW.v = IFNULL(NEW.id, -1) + (SELECT COUNT(*) FROM a)",
+                "INSERT INTO j (id) VALUES (NULL), (0), (DEFAULT), (NULLIF(1, 1)), (70)",
+                "INSERT INTO j (v) VALUES (1)",
+            ];
+            sql::run(client, &statements).await?;
+            seen.push(sql::rows(client, "SELECT v FROM j ORDER BY id").await?);
+        }
+        assert_eq!(seen[0], seen[1]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn last_insert_id_follows_an_id_generated_after_an_explicit_one() -> Result<()> {
         let (_cluster, [mut client, _]) = start("id INT AUTO_INCREMENT PRIMARY KEY").await?;
         let statements = [
