@@ -15,6 +15,7 @@ use crate::{
     error::{ImportError, Result},
     job::{Name, ObjectKind, Position, State},
     link::Link,
+    sequences,
     server::Server,
     shape::Shape,
     tables,
@@ -25,7 +26,7 @@ use batch::Batch;
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
-use shardline_model::id::Epoch;
+use shardline_model::{id::Epoch, import::Side};
 use shardline_replicate::{apply::Applier, logged};
 use shardline_syntax::ddl::ShownTable;
 use statement::Effect;
@@ -64,13 +65,6 @@ pub(crate) struct Follower {
     mismatches: BTreeMap<Name, u32>,
     /// The tables and sequences that have changed since this was last cleared.
     pub(crate) changed: BTreeSet<Name>,
-}
-
-impl Follower {
-    /// Takes the sequences out of `changed`.
-    pub(crate) fn take_changed_sequences(&mut self) -> BTreeSet<Name> {
-        self.changed.extract_if(.., |name| matches!(self.shapes.get(name), Some(None))).collect()
-    }
 }
 
 impl Link {
@@ -222,7 +216,10 @@ impl Link {
                 Some(Some(shape)) => {
                     run.iter().map(|change| reader::to_literals(change, &shape)).collect()
                 }
-                Some(None) => Some(Vec::new()),
+                Some(None) => {
+                    batch.sequences.insert(name.clone());
+                    Some(Vec::new())
+                }
                 None => None,
             };
             match written {
@@ -246,6 +243,12 @@ impl Link {
         reached: Option<Position>,
         tracker: &mut Tracker,
     ) -> Result<()> {
+        // A standby may lose its source at any time, so no row may be ahead of its sequence.
+        if self.target.side == Side::Cluster && tracker.job.settings.follows_only {
+            for name in &batch.sequences {
+                sequences::advance(&mut self.origin, &mut self.target, name).await?;
+            }
+        }
         if let Some((mut changes, at)) = batch.deferred.take() {
             let is_exact = Box::pin(self.read_unlogged(&mut changes, &at)).await?;
             tracker.job.checkpoint.is_suspect |= !is_exact;
@@ -387,11 +390,7 @@ impl Link {
         let is_ours = tracker.job.settings.databases.iter().any(|it| **it == *query.database);
         self.target.use_database(if is_ours { &query.database } else { &tables[0].0 }).await?;
         let sql_mode = logged::sql_mode(query);
-        let mark = if self.target.side == shardline_model::import::Side::Source {
-            direct_writes::OWN_COMMENT
-        } else {
-            ""
-        };
+        let mark = if self.target.side == Side::Source { direct_writes::OWN_COMMENT } else { "" };
         let sql = format!("{mark}{}", self.dialect.adapt(sql, &sql_mode));
         let usual = std::mem::replace(&mut self.target.connection.timeout, SCHEMA_CHANGE_MAX);
         let done = self.target.run_in_mode(sql.as_bytes(), &sql_mode).await;

@@ -6,6 +6,7 @@
 
 pub mod error;
 pub mod job;
+mod sequences;
 mod server;
 mod tracker;
 

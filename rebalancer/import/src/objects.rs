@@ -10,6 +10,7 @@ use crate::{
     dialect::Dialect,
     error::{ImportError, Result},
     job::{Job, LeftOut, Name, ObjectKind},
+    sequences,
     server::Server,
 };
 use shardline_binlog::{Family, undo};
@@ -295,7 +296,12 @@ pub(crate) async fn sync(
                         definers::for_cluster(&mut object, origin, &meta.catalog(), job.id)
                     }
                 }
-                target.create_object(&object, dialect).await.map(Ok)
+                let has_definer = target.create_object(&object, dialect).await?;
+                // On the old server, that would count as a client's write.
+                if kind == ObjectKind::Sequence && target.side == Side::Cluster {
+                    sequences::start(origin, target, &name).await?;
+                }
+                Ok::<_, ImportError>(Ok(has_definer))
             };
             match created.await {
                 Ok(Ok(true)) => {}

@@ -32,12 +32,9 @@ fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
 impl Upkeep {
     /// Runs the steps that are due.
     pub(crate) async fn run(&mut self, link: &mut Link, tracker: &mut Tracker) -> Result<()> {
-        if link.target.side == Side::Cluster && tracker.job.settings.follows_only {
-            let changed = link.follower.take_changed_sequences();
-            let changed = (!is_due(&mut self.counted, COUNTERS_INTERVAL)).then_some(&changed);
-            if changed.is_none_or(|it| !it.is_empty()) {
-                Counters::default().carry(link, changed, tracker).await?;
-            }
+        let is_standby = link.target.side == Side::Cluster && tracker.job.settings.follows_only;
+        if is_standby && is_due(&mut self.counted, COUNTERS_INTERVAL) {
+            Counters::default().carry(link, None, tracker).await?;
         }
         if !is_due(&mut self.checked, CHECK_INTERVAL) {
             return Ok(());

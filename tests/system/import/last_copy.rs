@@ -66,6 +66,50 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_sequences_of_a_standby_are_never_behind_its_rows() -> Result<()> {
+        let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE SEQUENCE plain NOCACHE",
+            "CREATE SEQUENCE altered CACHE 10",
+            "CREATE SEQUENCE early START 5000 NOCACHE",
+            "CREATE SEQUENCE late START -5000 INCREMENT -1 NOCACHE",
+            "CREATE SEQUENCE spent MAXVALUE 2 NOCACHE",
+            "DO NEXTVAL(spent), NEXTVAL(spent)",
+            "ALTER SEQUENCE early RESTART 10",
+            "CREATE TABLE t (id INT PRIMARY KEY)",
+        ];
+        source.run(&setup).await?;
+        let start = format!("start {} --follow-only --yes", source.arguments("shop"));
+        import.ends_with(0, &start).await?;
+        let changes = [
+            "USE shop",
+            "INSERT INTO t VALUES (NEXTVAL(plain)), (NEXTVAL(plain))",
+            "ALTER SEQUENCE altered RESTART 1000 INCREMENT 7",
+            "ALTER SEQUENCE late RESTART -10",
+            "INSERT INTO t VALUES (NEXTVAL(altered))",
+        ];
+        source.run(&changes).await?;
+        let mut client = cluster.connect().await?;
+        wait::until("the last row arrives", HANG, || async {
+            let count =
+                sql::value(&mut cluster.connect().await?, "SELECT COUNT(*) FROM shop.t").await?;
+            ensure!(count == "3", "{count} rows");
+            Ok(())
+        })
+        .await?;
+
+        source.server.kill().await?;
+        import.ends_with(0, "cutover 1 --old-server lost --yes").await?;
+        sql::run(&mut client, &["USE shop"]).await?;
+        let next = "SELECT NEXTVAL(plain), NEXTVAL(altered), NEXTVAL(early), NEXTVAL(late)";
+        assert_eq!(sql::rows(&mut client, next).await?, [["3", "1070", "10", "-10"]]);
+        assert_eq!(sql::error_of(&mut client, "SELECT NEXTVAL(spent)").await?, 4084);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_source_on_an_old_disk_is_not_followed() -> Result<()> {
         let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         source.run(&BALANCES).await?;

@@ -49,6 +49,8 @@ pub(super) struct Batch {
     /// last transaction. They are added once those are read.
     pub(super) deferred: Option<(Vec<RowChange>, Position)>,
     pub(super) tables: BTreeSet<Name>,
+    /// The sequences that the origin has advanced.
+    pub(super) sequences: BTreeSet<Name>,
     pub(super) rows: usize,
     pub(super) bytes: usize,
 }

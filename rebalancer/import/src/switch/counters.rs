@@ -5,6 +5,7 @@ use crate::{
     error::{ImportError, Result},
     job::Name,
     link::Link,
+    sequences,
     server::{Address, Server},
     tables::Listed,
     tracker::Tracker,
@@ -44,7 +45,9 @@ impl Counters {
         let catalog = tracker.importer.catalog();
         for Listed { name, table_type, next_id, .. } in listed {
             let carried = match next_id {
-                _ if table_type == "SEQUENCE" => carry_sequence(link, &name).await,
+                _ if table_type == "SEQUENCE" => {
+                    sequences::advance(&mut link.origin, &mut link.target, &name).await
+                }
                 Some(next) if link.target.side == Side::Source => {
                     advance(&mut link.target, &name, next).await
                 }
@@ -98,15 +101,4 @@ async fn advance(server: &mut Server, name: &Name, next: u64) -> Result<()> {
     let alter =
         keeping_defaults(server, &alter).await.map_err(|it| it.into_error(ImportError::Blocked))?;
     server.run(alter).await
-}
-
-async fn carry_sequence(link: &mut Link, name: &Name) -> Result<()> {
-    let sql = format!("SELECT next_not_cached_value, cycle_count FROM {}", name.quoted());
-    let position = link.origin.texts(&sql).await?.pop();
-    let Some([Ok(next), Ok(round)]) = position.map(|it| it.map(|it| it.parse::<i128>())) else {
-        return Ok(());
-    };
-    // A sequence that is left out does not exist.
-    let set = format!("SELECT SETVAL({}, {next}, 0, {round})", name.quoted());
-    link.target.run_unless(set.as_bytes(), &[1146]).await.map(drop)
 }
