@@ -103,7 +103,8 @@ pub(crate) fn unroutable_key_error(table: &str, column: &str, stored: &[u8]) -> 
     MoveError::Row {
         table: table.to_owned(),
         reason: format!(
-            "cannot determine which shard owns the value '{shown}' of shard key column {column}"
+            "cannot determine which shard owns the value '{shown}' of shard key column {column}; \
+             change or delete that row"
         ),
     }
 }

@@ -131,7 +131,10 @@ pub(super) fn import(view: &ImportView) -> String {
     lines.extend(view.problem.iter().map(|it| ("problem", it.clone())));
     match view.state {
         _ if view.pending.is_some() => {}
-        State::Ready => lines.push(("next", format!("shardline import cutover {id}"))),
+        _ if view.is_ready() => lines.push(("next", format!("shardline import cutover {id}"))),
+        State::Ready if view.problem.is_none() => {
+            lines.push(("next", format!("shardline import verify {id} --repair")))
+        }
         State::CutOver => {
             lines.push(("next", format!("shardline import finish {id}, or rollback {id}")))
         }

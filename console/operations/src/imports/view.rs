@@ -162,6 +162,15 @@ impl ImportView {
 
     /// Describes its phase in a few words.
     pub fn state_text(&self) -> &'static str {
-        state_text(self.state)
+        match self.state {
+            State::Ready if !self.is_ready() => "copied, but not ready for the cutover",
+            state => state_text(state),
+        }
+    }
+
+    /// Whether nothing is known to stop a cutover.
+    pub fn is_ready(&self) -> bool {
+        let differs = self.verification.as_ref().is_some_and(|it| it.differing > 0);
+        self.state == State::Ready && self.problem.is_none() && !differs
     }
 }
