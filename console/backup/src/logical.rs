@@ -36,6 +36,7 @@ mod checkpoint;
 pub(crate) mod checks;
 pub(crate) mod create_table;
 mod foreign_keys;
+mod hidden_digits;
 mod insert_pool;
 pub mod leftover;
 mod load;

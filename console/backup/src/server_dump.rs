@@ -1,6 +1,7 @@
 //! An exact logical dump of one server, for the archive and for seeding replicas. The servers' own
 //! dump tools round `FLOAT` values, and change `ENUM` members, defaults and generated columns.
 
+pub mod checksum;
 pub mod environment;
 mod memory_tables;
 mod mismatched_keys;
@@ -62,15 +63,17 @@ pub async fn dump(
         sink.execute(sql.as_bytes()).await?;
     }
     let (locked, others): (Vec<_>, Vec<_>) = schema.tables.iter().partition(|it| it.needs_lock);
+    let mut checks = Vec::new();
     for table in locked {
-        rows::dump_table(table, &mut snapshot, &mut control, sink).await?;
+        checks.extend(rows::dump_table(table, &mut snapshot, &mut control, sink).await?);
     }
     snapshot.unlock_tables();
     for table in others {
-        rows::dump_table(table, &mut snapshot, &mut control, sink).await?;
+        checks.extend(rows::dump_table(table, &mut snapshot, &mut control, sink).await?);
     }
     schema.check_not_swapped(&mut control).await?;
-    for sql in schema.add_indexes() {
+    // An index may rebuild its table, so the checks follow.
+    for sql in schema.add_indexes().into_iter().chain(checks) {
         sink.execute(sql.as_bytes()).await?;
     }
     for sql in &schema.programs {

@@ -15,7 +15,12 @@ use shardline_admin::{
 use shardline_backup::{
     archive::{clone::uncloned_table, follow::position},
     server_dump::{
-        DumpPosition, dump, environment::dump_time_zones, is_dumped, sink::Sink,
+        DumpPosition,
+        checksum::{difference_note, differing_tables},
+        dump,
+        environment::dump_time_zones,
+        is_dumped,
+        sink::Sink,
         views::resolve_placeholders,
     },
 };
@@ -139,6 +144,10 @@ async fn load(
     let mut loader = open_loader(&target).await?;
     dump_time_zones(source, &target.account, &mut loader).await?;
     let dumped = dump(source, &target.account, catalog, &mut loader).await?;
+    // A refusal would leave the shard without a replica.
+    for table in differing_tables(&mut loader).await? {
+        tracing::warn!(server = place(&target.address), "{}", difference_note(&table));
+    }
     let DumpPosition::At(Position { file, offset }) = dumped else {
         return Err(OperationError::precondition("dialect", "cannot seed MariaDB from MySQL"));
     };

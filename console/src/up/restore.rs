@@ -12,7 +12,7 @@ use shardline_backup::archive::restore::{
 };
 use shardline_backup::archive::{lifted_constraints::block_tables, shard_load::Leftovers};
 use shardline_backup::logical::losses::history_partitions_note;
-use shardline_backup::server_dump::environment::variables;
+use shardline_backup::server_dump::{checksum::difference_note, environment::variables};
 use shardline_base::chain;
 use shardline_config::{Seed, SharedSettings};
 use shardline_local::{
@@ -254,6 +254,7 @@ impl RestoredState {
             .chain(self.variables.iter().cloned())
             .chain(others)
             .chain(recomputed)
+            .chain(self.leftovers.differing.iter().map(|it| difference_note(it)))
             .chain(self.leftovers.repartitioned.iter().map(|it| history_partitions_note(it)))
             .chain(unchecked)
             .chain(self.blocked.iter().cloned())

@@ -28,6 +28,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// What to do if a copy within the cluster differs from its source.
+pub const DIFFERENCE_ADVICE: &str = "look for writes that bypass the proxies, or correct what an \
+     in-place ALTER TABLE has left: stale stored generated values with ALTER TABLE .. FORCE, \
+     ALGORITHM=COPY, and digits beyond a column's scale with UPDATE .. SET c = c * 1";
+
 /// Rows scanned per checksum.
 const CHUNK_ROWS: u64 = 5_000;
 /// Maximum number of a chunk's rows that are compared one by one. A target may have any number.

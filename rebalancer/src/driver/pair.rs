@@ -13,6 +13,7 @@ use shardline_model::{
     moves::MoveState,
     reshard::Transfer,
 };
+use shardline_replicate::verify::DIFFERENCE_ADVICE;
 use std::time::{Duration, Instant};
 
 pub(super) struct ShardPair {
@@ -218,8 +219,7 @@ impl ShardPair {
                 ),
                 Some(Direction::Forward) | None => format!(
                     "source and target differ in at least {rows} row(s), starting with {difference}; \
-                     cancel the job, find out what writes to these shards without going through a \
-                     proxy, then start it again"
+                     cancel the job, and before you start it again, {DIFFERENCE_ADVICE}"
                 ),
             };
             return Err(self.mover.step("be verified", reason));

@@ -16,6 +16,7 @@ mod hidden_effects;
 mod import;
 mod imported_ddl;
 mod json_types;
+mod kept_values;
 mod large_transaction;
 mod new_shard;
 mod odd_keys;

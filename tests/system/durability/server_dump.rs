@@ -82,7 +82,11 @@ async fn point_in_time_recovery_is_exact() -> Result<()> {
         wait_until_archived(&archive).await?;
     }
 
-    let recovered = UpCluster::start(&["--archive", &path], None).await?;
+    let mut recovered = UpCluster::start(&["--archive", &path], None).await?;
+    let said = recovered.process().log_text();
+    // Only the empty geometry of `d.t` cannot be written.
+    let differing = said.matches("has other values than the original").count();
+    ensure!(differing == usize::from(is_mariadb), "{said}");
     if is_mariadb {
         ensure!(
             sql::value(&mut recovered.connect().await?, "SELECT w FROM d.weeks").await? == "53"

@@ -220,7 +220,10 @@ impl RecoveryPlan {
             server.run(&settings).await?;
         }
         let mut all = Leftovers::default();
-        for Leftovers { lifted, omitted, recomputed, repartitioned, unchecked } in loaded {
+        for shard in loaded {
+            let Leftovers { lifted, omitted, recomputed, differing, repartitioned, unchecked } =
+                shard;
+            all.differing.extend(differing);
             all.unchecked.extend(unchecked);
             all.repartitioned.extend(repartitioned);
             all.recomputed.extend(recomputed);

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     logical::{read_only, session::Session},
-    server_dump::block_on,
+    server_dump::{block_on, checksum::differing_tables},
 };
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
@@ -61,6 +61,8 @@ pub struct Leftovers {
     pub omitted: BTreeMap<ObjectName, String>,
     /// The tables whose stored generated columns a replay may have computed in another time zone.
     pub recomputed: BTreeSet<String>,
+    /// The tables whose rows a dump's load has changed.
+    pub differing: BTreeSet<String>,
     /// The tables whose history a dump has put into the first partition.
     pub repartitioned: BTreeSet<String>,
     /// What could not be checked, each with the error.
@@ -89,14 +91,17 @@ impl ShardLoad {
         // A dump gives each table the stopwords that it had. Later statements used the server's.
         let stopword_table = self.replace_stopword_table("")?;
         let mut lifted = Vec::new();
-        // A physical dump has already been unpacked.
-        while form == DumpFormat::Statements
-            && let Err(error) =
-                self.load(&self.place.dump(self.shard, began_ms, form), &lifted, omitted)
-        {
-            self.lift_more(&mut lifted, error)?;
+        let differing = loop {
+            // A physical dump has already been unpacked.
+            if form != DumpFormat::Statements {
+                break Vec::new();
+            }
+            match self.load(&self.place.dump(self.shard, began_ms, form), &lifted, omitted) {
+                Ok(differing) => break differing,
+                Err(error) => self.lift_more(&mut lifted, error)?,
+            }
             discard_load(&self.address, &self.account)?;
-        }
+        };
         // If it is not among the dumped tables, `up` names the variable that differs.
         drop(self.replace_stopword_table(&stopword_table));
 
@@ -137,6 +142,7 @@ impl ShardLoad {
             unchecked,
             repartitioned,
             recomputed,
+            differing: differing.into_iter().collect(),
             lifted: pending.into_iter().collect(),
             omitted: std::mem::take(&mut omitted.reasons),
         })
@@ -183,13 +189,14 @@ impl ShardLoad {
         Ok(())
     }
 
-    /// Runs a compressed script to its end, and returns its first error. `lifted` is from earlier attempts.
+    /// Runs a compressed script to its end, and returns its first error, or the tables that differ from
+    /// the original's. `lifted` is from earlier attempts.
     fn load(
         &self,
         path: &Path,
         lifted: &[Lifted],
         omitted: &mut OmittedObjects,
-    ) -> Result<(), OperationError> {
+    ) -> Result<Vec<String>, OperationError> {
         let unreadable = |error: io::Error| {
             OperationError::failed("files", format!("cannot read {}: {error}", path.display()))
         };
@@ -225,8 +232,9 @@ impl ShardLoad {
                     first_error = Some(first);
                 }
             }
+            let differing = differing_tables(&mut server).await;
             server.quit();
-            first_error.map_or(Ok(()), Err)
+            first_error.map_or(differing, Err)
         })
     }
 

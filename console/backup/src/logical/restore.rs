@@ -12,7 +12,7 @@ use super::{
     },
     definitions,
     events::DisabledEvents,
-    foreign_keys,
+    foreign_keys, hidden_digits,
     load::{Loader, TableLoad},
     losses::{history_partitions_note, losses},
     manifest::{Manifest, TableEntry},
@@ -227,7 +227,8 @@ async fn load_tables(
 ) -> Result<Vec<String>, OperationError> {
     progress.begin("creating tables", 0);
     let (catalog, mut alters) = (target.catalog().await?, Vec::new());
-    for entry in &mut entries {
+    let have_hidden_digits = hidden_digits::find(kept).await?;
+    for (entry, has_hidden_digits) in entries.iter_mut().zip(&have_hidden_digits) {
         let rule = catalog.rule_for(&entry.database, &entry.name).map(|rule| &rule.clause);
         if entry.clause.is_none() && rule.is_none() {
             // Its COMMENT may have an outdated clause.
@@ -239,6 +240,11 @@ async fn load_tables(
                 .extend(declare_period(entry).into_iter().map(|it| (it, entry.stopwords.clone())));
         }
         let name = quote_qualified(&entry.database, &entry.name);
+        if let Some(scales) = entry.definition().defer_scales(&name).filter(|_| *has_hidden_digits)
+        {
+            entry.create = scales.create;
+            alters.push((scales.restore, None));
+        }
         let (create, indexes) = entry.definition().defer_fulltext_indexes(&name);
         entry.create = create;
         alters.extend(entry.definition().drop_defaults(&name).map(|it| (it, None)));
@@ -309,18 +315,21 @@ async fn load_tables(
     }
     progress.begin("counting rows", kept.manifest.rows());
     count_and_index(&target.login, &entries).await?;
-    for ((entry, original), loaded) in
-        entries.into_iter().zip(&kept.manifest.tables).zip(&load.tables)
-    {
+    for (at, entry) in entries.into_iter().enumerate() {
+        let (original, loaded) = (&kept.manifest.tables[at], &load.tables[at]);
         let name = original.full_name();
         notes.extend(zones::index_notes(target, &entry, &name).await?);
-        if entry.generated.is_empty() && !loaded.is_doubtful(kept.manifest.is_exact()) {
+        let is_doubtful = have_hidden_digits[at] || loaded.is_doubtful(kept.manifest.is_exact());
+        if entry.generated.is_empty() && !is_doubtful {
             continue;
         }
         let one =
             Manifest { format: kept.manifest.format, tables: vec![entry], ..Manifest::default() };
         if !compare(&one, target, workers, progress).await?.is_empty() {
-            notes.push(loaded.warnings.explain_difference(&one.tables[0], &name)?);
+            notes.push(match have_hidden_digits[at] {
+                true => hidden_digits::note(&name),
+                false => loaded.warnings.explain_difference(&one.tables[0], &name)?,
+            });
         }
     }
     Ok(notes)

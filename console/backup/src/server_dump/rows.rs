@@ -1,6 +1,7 @@
 //! Streams the rows of one table as INSERT statements, in bounded memory.
 
 use super::{
+    checksum::TableChecksum,
     schema::{Rows, Table, create_staging_table},
     sink::Sink,
     source::{Source, texts},
@@ -20,7 +21,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
 };
 use shardline_replicate::verify::virtual_index::{IndexZone, candidate_zones, find_zone};
-use shardline_syntax::ddl::{ShownTable, UnusedVirtualColumns};
+use shardline_syntax::ddl::{FixedScaleColumn, ShownTable, UnusedVirtualColumns};
 
 /// A statement ends once its values have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -30,14 +31,15 @@ const PIECE_BYTES: usize = 2 << 20;
 /// The literal of each stored column.
 type Literals = Vec<Vec<u8>>;
 
+/// Returns the statement that verifies the loaded table, if it gets all rows.
 pub(super) async fn dump_table(
     table: &Table,
     snapshot: &mut Source,
     control: &mut Source,
     sink: &mut impl Sink,
-) -> Result<(), OperationError> {
+) -> Result<Option<String>, OperationError> {
     let (verb, condition) = match &table.rows {
-        Rows::None => return Ok(()),
+        Rows::None => return Ok(None),
         Rows::All if table.schema.columns.iter().any(|it| may_be_empty(it) && !it.is_nullable) => {
             ("INSERT IGNORE", String::new())
         }
@@ -83,8 +85,8 @@ pub(super) async fn dump_table(
     };
 
     let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
-    // The constant is for a table that has only virtual columns.
-    let selected: Vec<_> = selected.chain(["0".to_owned()]).collect();
+    let mut checksum = TableChecksum::new(&schema);
+    let selected: Vec<_> = selected.chain([checksum.expression.clone()]).collect();
     let select =
         format!("SELECT {} FROM {}{history}{condition}", selected.join(", "), schema.qualified());
     let failed = |error| format!("{}: {error}", schema.qualified());
@@ -92,11 +94,26 @@ pub(super) async fn dump_table(
 
     let mut batch = Vec::new();
     let mut batch_bytes = 0;
-    let mut is_empty = matches!(table.rows, Rows::All);
+    let is_whole = matches!(table.rows, Rows::All);
+    let mut is_empty = is_whole;
+    let shown = ShownTable::parse(&schema.create);
+    let scaled = Vec::from_iter(shown.fixed_scale_columns().into_iter().filter_map(|column| {
+        Some((schema.stored_columns().position(|it| it.name == column.name)?, column))
+    }));
+    let mut scales = shown.defer_scales(&schema.qualified()).filter(|_| is_whole);
+    let mut restore_scales = None;
     while let Some(row) =
         snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?
     {
         batch_bytes += row.len() + row.iter().flatten().map(|value| value.len()).sum::<usize>();
+        checksum.add(row.last().and_then(Option::as_deref));
+        let is_rounded = |(at, column): &(usize, FixedScaleColumn)| {
+            row[*at].as_ref().is_some_and(|value| column.would_round(value))
+        };
+        if let Some(scales) = scales.take_if(|_| scaled.iter().any(is_rounded)) {
+            writer.sink.execute(scales.remove.as_bytes()).await?;
+            restore_scales = Some(scales.restore);
+        }
         batch.push(writer.encode(&row).await?);
         is_empty = false;
         if batch_bytes >= BATCH_BYTES {
@@ -112,10 +129,9 @@ pub(super) async fn dump_table(
             "the copy has NULL for empty geometries"
         );
     }
-    if let Some(columns) = failing {
-        sink.execute(columns.add.as_bytes()).await?;
+    for alter in restore_scales.into_iter().chain(failing.map(|columns| columns.add)) {
+        sink.execute(alter.as_bytes()).await?;
     }
-    let shown = ShownTable::parse(&schema.create);
     if let Some(next) =
         shown.next_id().filter(|_| is_empty && crate::engines::needs_ascending_ids(&shown))
     {
@@ -133,7 +149,8 @@ pub(super) async fn dump_table(
         return Err(snapshot.failed(format!("{} was altered during the dump", schema.qualified())));
     }
     // This releases the table's metadata lock.
-    snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await.map(drop)
+    snapshot.rows("ROLLBACK TO SAVEPOINT before_table").await?;
+    Ok(is_whole.then(|| checksum.statement(&schema.qualified(), history)))
 }
 
 /// The zone in which the table's virtual indexes were written, unless that is the server's default.

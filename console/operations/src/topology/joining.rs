@@ -18,6 +18,7 @@ use shardline_rebalancer::{
     Direction, FlowSettings, MoveError, MoveSpec, MovedRows, Mover, TableSpec, preflight::Severity,
     spec::NAME_MAX,
 };
+use shardline_replicate::verify::DIFFERENCE_ADVICE;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -189,7 +190,7 @@ impl Topology {
                          {difference}"
                     ),
                 )
-                .hint("check for direct writes to the shards that bypass the proxy, then retry"));
+                .hint(DIFFERENCE_ADVICE));
             }
             end_stream(&mut mover, &tables, &mut from).await?;
             done = Some(mover);

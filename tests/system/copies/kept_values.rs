@@ -1,0 +1,107 @@
+//! Values that an in-place ALTER TABLE keeps, although no INSERT would store them.
+
+mod slow {
+    use crate::{
+        durability::restarted_history::wait_until_archived,
+        operations::{ends_with, json},
+    };
+    use anyhow::{Context, Result};
+    use mysql_async::Conn;
+    use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql};
+
+    const SETUP: [&str; 13] = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE digits (id INT PRIMARY KEY, d DOUBLE, f FLOAT) SHARD BY HASH (id)",
+        "INSERT INTO digits VALUES (1, 1.5, NULL), (2, 1.2345678, 0.125), (3, -1e17, 1e9)",
+        "ALTER TABLE digits MODIFY d DOUBLE(12,2), MODIFY f FLOAT(7,2)",
+        "CREATE TABLE indexed (id INT PRIMARY KEY, d DOUBLE UNIQUE)",
+        "INSERT INTO indexed VALUES (1, 1.231), (2, 1.232)",
+        "ALTER TABLE indexed MODIFY d DOUBLE(12,2)",
+        "CREATE TABLE used (id INT PRIMARY KEY, d DOUBLE)",
+        "INSERT INTO used VALUES (1, 1e17)",
+        "ALTER TABLE used MODIFY d DOUBLE(12,2)",
+        "ALTER TABLE used ADD half DOUBLE AS (d / 2) VIRTUAL",
+        "CREATE TABLE rounded AS SELECT id, d, f FROM digits WHERE id = 1",
+    ];
+
+    /// Starts a cluster with [`SETUP`], and with a stored generated 1 whose expression gives 0.
+    async fn start() -> Result<(UpCluster, Conn)> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &SETUP).await?;
+        let (column, stored, change) = match is_mysql() {
+            true => (
+                "x CHAR(1) COLLATE utf8mb4_general_ci DEFAULT 'A'",
+                "x = n",
+                "x CHAR(1) COLLATE utf8mb4_bin",
+            ),
+            false => ("x INT AS (n = 'a') VIRTUAL", "x", "x INT AS (n = 'b') VIRTUAL"),
+        };
+        let stale = [
+            format!(
+                "CREATE TABLE stale (id INT PRIMARY KEY, n CHAR(1) COLLATE utf8mb4_general_ci, \
+                 {column}, kept INT AS ({stored}) STORED) SINGLE ON s1"
+            ),
+            "INSERT INTO stale (id, n) VALUES (1, 'a')".to_owned(),
+            format!("ALTER TABLE stale MODIFY {change}"),
+        ];
+        sql::run(&mut client, &stale).await?;
+        assert_eq!(sql::value(&mut client, "SELECT kept FROM stale").await?, "1");
+        Ok((cluster, client))
+    }
+
+    async fn assert_digits_are_kept(cluster: &UpCluster) -> Result<()> {
+        let mut client = cluster.connect().await?;
+        let read = "SELECT d, d * 1e0, f * 1e0 FROM d.digits WHERE id > 1 ORDER BY id";
+        assert_eq!(
+            sql::rows(&mut client, read).await?,
+            [["1.23", "1.2345678", "0.125"], ["-100000000000000000.00", "-1e17", "1000000000"]]
+        );
+        Ok(())
+    }
+
+    fn named_tables(output: &str) -> Vec<&'static str> {
+        let is_named = |name: &&str| {
+            output.contains(&format!("d.{name}")) || output.contains(&format!("`d`.`{name}`"))
+        };
+        ["digits", "indexed", "used", "stale", "rounded"].into_iter().filter(is_named).collect()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_recovery_and_a_restore_keep_them_or_name_the_table() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        assert_digits_are_kept(&cluster).await?;
+        let folder = Folder::new()?;
+        let [archive, backup] = ["archive", "backup"].map(|it| folder.path().join(it));
+        let [archive_path, backup] = [&archive, &backup].map(|it| it.display().to_string());
+
+        ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &archive_path]).await?;
+        wait_until_archived(&archive).await?;
+        let mut recovered = UpCluster::start(&["--archive", &archive_path], None).await?;
+        assert_digits_are_kept(&recovered).await?;
+        assert_eq!(named_tables(&recovered.process().log_text()), ["used", "stale"]);
+
+        let created = json(&cluster, &["backup", "create", "--to", &backup]).await?;
+        let id = created["id"].as_str().context("no backup id")?;
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        let output = ends_with(&cluster, 0, &["restore", "start", id, "--from", &backup]).await?;
+        assert_digits_are_kept(&cluster).await?;
+        assert_eq!(named_tables(&output), ["used", "stale"], "{output}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_reshard_stops_until_the_rows_are_updated() -> Result<()> {
+        let (cluster, mut client) = start().await?;
+        let reshard = "ALTER TABLE stale SINGLE ON s2";
+        let failed = sql::run(&mut client, &[reshard]).await.err().context("it succeeded")?;
+        assert!(format!("{failed:?}").contains("stale stored generated values"), "{failed:?}");
+
+        let job = sql::value(&mut client, "SHOW JOBS").await?;
+        ends_with(&cluster, 0, &["rebalance", "cancel", &job, "--yes"]).await?;
+        sql::run(&mut client, &["ALTER TABLE stale FORCE, ALGORITHM=COPY", reshard]).await?;
+        assert_eq!(sql::value(&mut client, "SELECT kept FROM stale").await?, "0");
+        Ok(())
+    }
+}
