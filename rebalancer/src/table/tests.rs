@@ -56,7 +56,10 @@ pub(crate) fn spec(key_columns: Vec<String>) -> TableSpec {
 #[test]
 fn what_is_selected_and_written() {
     let table = table(&[&["k", "id"]]);
-    assert_eq!(table.select_list(), "`k`, `id`, `id`, `k`, CONVERT(`note` USING binary)");
+    assert_eq!(
+        table.select_list(),
+        "`k`, `id`, `id`, `k`, COALESCE(CONVERT(`note` USING binary),CAST(`note` AS BINARY))"
+    );
     assert_eq!(table.write_sql("REPLACE"), "REPLACE INTO `d`.`t` (`id`, `k`, `note`) VALUES ");
     let row = [Some(&b"7"[..]), Some(b"1"), Some(b"1"), Some(b"7"), None];
     let mut tuple = Vec::new();

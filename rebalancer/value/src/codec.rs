@@ -82,10 +82,7 @@ impl ColumnCodec {
             // A server rounds a column when it prints it, but not a product.
             Self::Double => format!("{column} * 1e0"),
             Self::Ordinal | Self::Set => format!("CAST({column} AS UNSIGNED)"),
-            // CAST would return NULL for a value above max_allowed_packet.
-            Self::String(charset) if charset != "binary" && !is_utf8(charset) => {
-                format!("CONVERT({column} USING binary)")
-            }
+            Self::String(charset) if charset != "binary" && !is_utf8(charset) => bytes_of(column),
             // CONCAT returns NULL for a text above max_allowed_packet.
             Self::Json => {
                 let text = shardline_model::sql::select_json(column);
@@ -140,6 +137,12 @@ impl ColumnCodec {
         self.push_literal(&mut out, value);
         out
     }
+}
+
+/// The expression for the bytes of a string. `CAST` returns NULL above `max_allowed_packet`, so it only
+/// gives the type: in a temporary table, MariaDB cuts `CONVERT` to as many bytes as it has characters.
+pub fn bytes_of(string: &str) -> String {
+    format!("COALESCE(CONVERT({string} USING binary),CAST({string} AS BINARY))")
 }
 
 /// Whether a character set is `utf8mb3` or `utf8mb4`.

@@ -1,7 +1,7 @@
 //! Values that a statement fetches in a client's session, whatever its time zone and character
 //! sets. The connection that writes them must treat backslashes as escapes.
 
-use crate::{ColumnCodec, push_json, push_quoted};
+use crate::{ColumnCodec, bytes_of, push_json, push_quoted};
 use jiff::Timestamp;
 
 const INVALID: &str = "a shard returned a value that is invalid for its column type";
@@ -11,9 +11,7 @@ impl ColumnCodec {
     pub fn fetch(&self, column: &str) -> String {
         match self {
             Self::Timestamp => format!("UNIX_TIMESTAMP({column})"),
-            Self::String(charset) if charset != "binary" => {
-                format!("CONVERT({column} USING binary)")
-            }
+            Self::String(charset) if charset != "binary" => bytes_of(column),
             Self::Json => {
                 format!("CONVERT(CONVERT({} USING utf8mb4) USING binary)", self.select(column))
             }

@@ -6,6 +6,6 @@ mod fetched;
 mod json;
 
 pub use codec::{
-    ColumnCodec, NOT_ASCII, SESSION, is_ascii, is_utf8, push_hex, push_quoted, set_equals,
+    ColumnCodec, NOT_ASCII, SESSION, bytes_of, is_ascii, is_utf8, push_hex, push_quoted, set_equals,
 };
 pub use json::push_json;

@@ -73,6 +73,28 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_temporary_table_cuts_no_fetched_multibyte_string() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let statements = [
+            "CREATE DATABASE d CHARSET utf8mb4",
+            "USE d",
+            "CREATE TABLE a (id INT PRIMARY KEY, n VARCHAR(2), w CHAR(2) CHARSET utf16) \
+             SHARD BY HASH (id)",
+            "CREATE TABLE c (n VARCHAR(2) PRIMARY KEY, v INT) BROADCAST",
+            "INSERT INTO a VALUES (1, 'éß', 'ab'), (2, '中文', 'cd')",
+            "INSERT INTO c VALUES ('éß', 0)",
+            "INSERT INTO c SELECT n, id FROM a ON DUPLICATE KEY UPDATE v = 7",
+            "SET sql_buffer_result = 1",
+            "UPDATE a SET id = id + 10",
+        ];
+        sql::run(&mut client, &statements).await?;
+        let joined = "SELECT a.n, w, v FROM a JOIN c USING (n) ORDER BY id";
+        assert_eq!(sql::rows(&mut client, joined).await?, [["éß", "ab", "7"], ["中文", "cd", "2"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn staged_writes_keep_rows_whose_key_is_a_zero_date() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;
