@@ -20,7 +20,7 @@ pub(crate) mod scatter;
 pub(crate) mod settings;
 pub(crate) mod single;
 pub(crate) mod snapshots;
-mod source_triggers;
+pub(crate) mod source_triggers;
 mod staged_write;
 pub(crate) mod statement;
 mod strict;

@@ -45,7 +45,9 @@ pub mod search;
 mod session;
 mod table_refs;
 pub use ddl::unsupported_defaults;
-pub use session::{routine::function_dependencies, trigger};
+pub use session::{
+    body_assignments::assigned_system_variables, routine::function_dependencies, trigger,
+};
 pub mod shared_locks;
 pub mod side_effects;
 mod splice;

@@ -1,14 +1,19 @@
 //! Finds the tables that a statement names from its tokens alone, without a catalog.
 
-use crate::{lexer::TokenKind, parse::Pieces, plan::TableName, table_refs, view::SessionView};
+use crate::{
+    lexer::TokenKind, parse::Pieces, plan::TableName, planner::sequence, table_refs,
+    view::SessionView,
+};
 
 /// The names in a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedTables {
-    /// The names in table positions, including those of common table expressions.
+    /// The names in table positions, including those of common table expressions and sequences.
     pub tables: Vec<TableName>,
-    /// The identifiers that qualify a function or a sequence.
+    /// The identifiers that qualify another name, such as a function's.
     pub qualifiers: Vec<String>,
+    /// Whether it advances or sets a sequence.
+    pub changes_sequence: bool,
     /// Whether the statement defines or drops objects. Its names are then incomplete.
     pub is_definition: bool,
 }
@@ -17,7 +22,9 @@ impl NamedTables {
     /// Reads a statement; `None` if it cannot be tokenized.
     pub fn of(sql: &[u8], view: &SessionView<'_>) -> Option<Self> {
         let pieces = Pieces::of(sql, view.sql_mode).ok()?;
-        let tables = table_refs::program_tables(&pieces).into_iter().filter_map(|name| {
+        let sequences = sequence::calls(&pieces).map(|call| call.name);
+        let names = table_refs::program_tables(&pieces).into_iter().chain(sequences);
+        let tables = names.filter_map(|name| {
             let (database, table) = table_refs::named(&pieces, &name, view.database)?;
             Some(TableName { database, table })
         });
@@ -25,6 +32,7 @@ impl NamedTables {
         Some(Self {
             tables: tables.collect(),
             qualifiers: qualified.filter_map(|at| Some(pieces.identifier(at)?.into())).collect(),
+            changes_sequence: sequence::is_changed(&pieces),
             is_definition: pieces
                 .is_any_word(0, &["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE"]),
         })

@@ -4,7 +4,7 @@
 
 pub(crate) mod account;
 mod administrative;
-mod body_assignments;
+pub(crate) mod body_assignments;
 mod lock;
 mod maintain;
 mod operations;

@@ -146,7 +146,8 @@ impl Imports {
         if let Some(import) = session.branches.iter().find_map(|shard| self.of_source(*shard)) {
             return Err(Denial::Refused(needs_both_sides(&import.route, "transaction")));
         }
-        let named = NamedTables::of(input.sql, &session.view).unwrap_or_default().tables;
+        let NamedTables { tables: named, changes_sequence, .. } =
+            NamedTables::of(input.sql, &session.view).unwrap_or_default();
         let (temporary, named): (Vec<_>, Vec<_>) =
             named.iter().partition(|table| (session.is_temporary)(table));
         // These include the tables of functions and triggers, but also temporary ones.
@@ -157,7 +158,9 @@ impl Imports {
             if import.route.is_passing() {
                 return Err(Denial::Refused(needs_both_sides(&import.route, "statement")));
             }
-            if import.route.serving == Side::Source && template.traits().writes {
+            if import.route.serving == Side::Source
+                && (template.traits().writes || changes_sequence)
+            {
                 return Err(Denial::Refused(SqlError::follows_source(import.route.id)));
             }
         }

@@ -1,6 +1,6 @@
 //! Chooses the catalog that a statement is planned with during an import. No I/O.
 
-use crate::{Imports, triggers::TriggerState};
+use crate::{Imports, triggers::ProgramUses};
 use shardline_backend::import_sources::source_shard;
 use shardline_model::{
     catalog::{Catalog, Database, Table, TableKind},
@@ -29,7 +29,7 @@ pub(crate) struct Import {
     /// Those of its databases that have triggers, without them.
     without_triggers: Databases,
     /// The session state that those triggers use.
-    triggers: TriggerState,
+    triggers: ProgramUses,
 }
 
 /// What the choice needs to know about a session.
@@ -82,7 +82,7 @@ impl Import {
                 without_triggers.insert(name.clone(), Arc::new(stripped));
             }
         }
-        let triggers = TriggerState::of(&route, catalog);
+        let triggers = ProgramUses::of_triggers(&route, catalog);
         Self { route, since, on_source, without_triggers, triggers }
     }
 
@@ -127,7 +127,7 @@ impl Imports {
     }
 
     /// Returns the session state that this source's triggers use, if they use any.
-    pub fn trigger_state(&self, source: ShardId) -> Option<&TriggerState> {
+    pub fn trigger_state(&self, source: ShardId) -> Option<&ProgramUses> {
         self.of_source(source).map(|import| &import.triggers).filter(|state| state.is_any())
     }
 
@@ -145,7 +145,7 @@ impl Imports {
     ) -> Option<Arc<Catalog>> {
         let mut passing = self.all.iter().filter(|import| import.route.is_passing()).peekable();
         passing.peek()?;
-        let NamedTables { tables, qualifiers, is_definition } =
+        let NamedTables { tables, qualifiers, is_definition, .. } =
             NamedTables::of(sql, &session.view)?;
         if is_definition || tables.iter().any(session.is_temporary) {
             return None;
@@ -159,7 +159,7 @@ impl Imports {
                 .find(|import| import.route.has(&first.database))
                 .filter(|import| own.all(|table| import.route.has(&table.database))),
             None => passing.find(|Import { route, .. }| {
-                // The qualifier may be that of a function or a sequence.
+                // The qualifier may be that of a function.
                 qualifiers.iter().any(|name| route.has(name))
                     || session.branches.contains(&route.source_id())
                     || (session.writers.is_empty()

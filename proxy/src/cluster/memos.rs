@@ -8,7 +8,7 @@ use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use shardline_router::plan::TableName;
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -89,8 +89,9 @@ pub(crate) struct Memos {
         Memo<shardline_model::id::TableId, Arc<[shardline_rowwise::ExactColumn]>>,
     /// The collation of a view's strings.
     pub(crate) view_collations: Memo<shardline_model::id::TableId, String>,
-    /// The user variables that the routines of an import's source name.
-    pub(crate) source_variables: Memo<shardline_model::id::ShardId, Arc<BTreeSet<String>>>,
+    /// What the triggers of an import's source leave on a connection.
+    pub(crate) source_triggers:
+        Memo<shardline_model::id::ShardId, Arc<crate::execute::source_triggers::TriggerEffects>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

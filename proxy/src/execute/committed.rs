@@ -112,7 +112,7 @@ impl Executor {
         if run.traits.assigns_variables && failed {
             self.read_back_after_error(&mut connection, run.outgoing.sql()).await;
         } else if run.traits.assigns_variables {
-            self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
+            self.read_back_after_response(&mut connection, run.outgoing.sql()).await?;
         }
         self.leave(connection, Access::READ, false).await?;
         outcome

@@ -4,7 +4,7 @@
 use crate::{
     error::{
         SqlError,
-        failure::{BackendFailure, Failure},
+        failure::{BackendFailure, ClientLost, Failure},
     },
     execute::{Executor, source_triggers},
 };
@@ -425,9 +425,21 @@ impl Executor {
         match read.await {
             Ok(()) => Ok(()),
             Err(failure) => {
+                // It has values that the proxy does not know of.
+                connection.poison();
                 Err(self.lost(connection.shard(), super::transaction::Access::READ, failure).await)
             }
         }
+    }
+
+    /// Like [`Self::read_back_variables`], once the client has its response and can get no error.
+    pub(crate) async fn read_back_after_response(
+        &mut self,
+        connection: &mut BackendConnection,
+        sql: &[u8],
+    ) -> Result<(), Failure> {
+        let read = self.read_back_variables(connection, sql).await;
+        read.map_err(|_| ClientLost::StateLost.into())
     }
 
     /// Reads back the variables that a statement assigned before it failed, as a server keeps them.
@@ -449,7 +461,7 @@ impl Executor {
     ) -> Result<(), BackendFailure> {
         let of_functions = std::mem::take(&mut self.function_variables);
         let of_triggers = match connection.shard().is_import_source() {
-            true => Box::pin(source_triggers::variables(self, connection)).await?,
+            true => Box::pin(source_triggers::after_write(self, connection)).await?,
             false => String::new(),
         };
         let texts = [sql, of_functions.as_bytes(), of_triggers.as_bytes()];

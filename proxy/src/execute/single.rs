@@ -383,7 +383,7 @@ impl Executor {
         if run.traits.assigns_variables && failed {
             Box::pin(self.read_back_after_error(&mut connection, run.outgoing.sql())).await;
         } else if run.traits.assigns_variables {
-            Box::pin(self.read_back_variables(&mut connection, run.outgoing.sql())).await?;
+            Box::pin(self.read_back_after_response(&mut connection, run.outgoing.sql())).await?;
         }
         match self.leave(connection, run.access(), failed).await {
             // The client already has its response and cannot be sent a second one.

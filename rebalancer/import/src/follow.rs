@@ -246,7 +246,7 @@ impl Link {
         // A standby may lose its source at any time, so no row may be ahead of its sequence.
         if self.target.side == Side::Cluster && tracker.job.settings.follows_only {
             for name in &batch.sequences {
-                sequences::advance(&mut self.origin, &mut self.target, name).await?;
+                sequences::copy(&mut self.origin, &mut self.target, name).await?;
             }
         }
         if let Some((mut changes, at)) = batch.deferred.take() {

@@ -299,7 +299,7 @@ pub(crate) async fn sync(
                 let has_definer = target.create_object(&object, dialect).await?;
                 // On the old server, that would count as a client's write.
                 if kind == ObjectKind::Sequence && target.side == Side::Cluster {
-                    sequences::start(origin, target, &name).await?;
+                    sequences::copy(origin, target, &name).await?;
                 }
                 Ok::<_, ImportError>(Ok(has_definer))
             };

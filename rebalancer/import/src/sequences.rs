@@ -1,28 +1,35 @@
-//! Gives the target's sequences the origin's positions.
+//! Gives the target's sequences the origin's state.
 
 use crate::{error::Result, job::Name, server::Server};
 
 /// ER_NO_SUCH_TABLE: the sequence is left out, or the origin has dropped it.
 const MISSING: u16 = 1146;
 
-/// Returns a sequence's row. It starts with the first value that is neither issued nor cached, and ends
-/// with the number of cycles.
-async fn read_state(server: &mut Server, name: &Name) -> Result<Option<[String; 8]>> {
+/// A sequence's row: the first value that is neither issued nor cached, the definition, and the number
+/// of cycles.
+type State = [String; 8];
+
+async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
     match server.texts(&format!("SELECT * FROM {}", name.quoted())).await {
         Err(error) if error.code() == Some(MISSING) => Ok(None),
         rows => Ok(rows?.pop().filter(|row| row.iter().all(|it| it.parse::<i128>().is_ok()))),
     }
 }
 
-/// Advances a sequence to the origin's position. It never goes back.
-pub(crate) async fn advance(origin: &mut Server, target: &mut Server, name: &Name) -> Result<()> {
-    let Some([next, .., cycles]) = read_state(origin, name).await? else { return Ok(()) };
-    let set = format!("SELECT SETVAL({}, {next}, 0, {cycles})", name.quoted());
-    target.run_unless(set.as_bytes(), &[MISSING]).await.map(drop)
-}
+/// Copies a sequence's state. `RESTART` or an `INSERT` may have moved it back, or redefined it.
+pub(crate) async fn copy(origin: &mut Server, target: &mut Server, name: &Name) -> Result<()> {
+    let (wanted, found) = (read_state(origin, name).await?, read_state(target, name).await?);
+    let Some((wanted, found)) = wanted.zip(found).filter(|(wanted, found)| wanted != found) else {
+        return Ok(());
+    };
 
-/// Positions a sequence that was just created. After `RESTART`, the origin may be before its start.
-pub(crate) async fn start(origin: &mut Server, target: &mut Server, name: &Name) -> Result<()> {
-    let Some(state) = read_state(origin, name).await? else { return Ok(()) };
-    target.run(format!("INSERT INTO {} VALUES ({})", name.quoted(), state.join(", "))).await
+    // SETVAL only advances, but unlike INSERT it does not wait for readers such as a backup.
+    let [next, definition @ .., cycles] = &wanted;
+    if found[1..7] == *definition {
+        let set = format!("SELECT SETVAL({}, {next}, 0, {cycles})", name.quoted());
+        if !target.value(&set).await?.is_empty() {
+            return Ok(());
+        }
+    }
+    target.run(format!("INSERT INTO {} VALUES ({})", name.quoted(), wanted.join(", "))).await
 }

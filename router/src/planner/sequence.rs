@@ -15,7 +15,7 @@ use std::{ops::Range, sync::Arc};
 /// One call to a sequence function.
 pub(crate) struct SequenceCall {
     pub(crate) pieces: Range<usize>,
-    name: Range<usize>,
+    pub(crate) name: Range<usize>,
     verb: Verb,
 }
 

@@ -62,7 +62,7 @@ fn is_privileged(name: &str) -> bool {
 /// The system variables that the tokens from index `from`, a body after any parameters, leave set.
 /// Other forms of SET appear with their first word, such as `names`. The variables of SET STATEMENT count
 /// only if they need a privilege.
-pub(super) fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec<String> {
+pub fn assigned_system_variables(tokens: &Tokens<'_>, from: usize) -> Vec<String> {
     let mut assigned = Vec::new();
     let is = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);

@@ -9,7 +9,7 @@ mod slow {
     use mysql_async::Conn;
     use shardline_tests::{UpCluster, folder::Folder, server::is_mysql, sql};
 
-    const SETUP: [&str; 13] = [
+    const SETUP: [&str; 17] = [
         "CREATE DATABASE d",
         "USE d",
         "CREATE TABLE digits (id INT PRIMARY KEY, d DOUBLE, f FLOAT) SHARD BY HASH (id)",
@@ -18,6 +18,10 @@ mod slow {
         "CREATE TABLE indexed (id INT PRIMARY KEY, d DOUBLE UNIQUE)",
         "INSERT INTO indexed VALUES (1, 1.231), (2, 1.232)",
         "ALTER TABLE indexed MODIFY d DOUBLE(12,2)",
+        "CREATE TABLE global (id INT PRIMARY KEY, d DOUBLE) SHARD BY HASH (id)",
+        "INSERT INTO global VALUES (1, 1.234), (2, 7.777)",
+        "ALTER TABLE global MODIFY d DOUBLE(8,2)",
+        "CREATE UNIQUE INDEX d ON global (d)",
         "CREATE TABLE used (id INT PRIMARY KEY, d DOUBLE)",
         "INSERT INTO used VALUES (1, 1e17)",
         "ALTER TABLE used MODIFY d DOUBLE(12,2)",
@@ -65,7 +69,10 @@ mod slow {
         let is_named = |name: &&str| {
             output.contains(&format!("d.{name}")) || output.contains(&format!("`d`.`{name}`"))
         };
-        ["digits", "indexed", "used", "stale", "rounded"].into_iter().filter(is_named).collect()
+        ["digits", "indexed", "global", "used", "stale", "rounded"]
+            .into_iter()
+            .filter(is_named)
+            .collect()
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -87,7 +94,7 @@ mod slow {
         sql::run(&mut client, &["DROP DATABASE d"]).await?;
         let output = ends_with(&cluster, 0, &["restore", "start", id, "--from", &backup]).await?;
         assert_digits_are_kept(&cluster).await?;
-        assert_eq!(named_tables(&output), ["used", "stale"], "{output}");
+        assert_eq!(named_tables(&output), ["global", "used", "stale"], "{output}");
         Ok(())
     }
 

@@ -75,6 +75,7 @@ mod slow {
             "CREATE SEQUENCE altered CACHE 10",
             "CREATE SEQUENCE early START 5000 NOCACHE",
             "CREATE SEQUENCE late START -5000 INCREMENT -1 NOCACHE",
+            "CREATE SEQUENCE written",
             "CREATE SEQUENCE spent MAXVALUE 2 NOCACHE",
             "DO NEXTVAL(spent), NEXTVAL(spent)",
             "ALTER SEQUENCE early RESTART 10",
@@ -88,6 +89,7 @@ mod slow {
             "INSERT INTO t VALUES (NEXTVAL(plain)), (NEXTVAL(plain))",
             "ALTER SEQUENCE altered RESTART 1000 INCREMENT 7",
             "ALTER SEQUENCE late RESTART -10",
+            "INSERT INTO written VALUES (50, 1, 9999, 1, 7, 0, 1, 3)",
             "INSERT INTO t VALUES (NEXTVAL(altered))",
         ];
         source.run(&changes).await?;
@@ -100,9 +102,18 @@ mod slow {
         })
         .await?;
 
+        for call in [
+            "SELECT NEXTVAL(shop.plain)",
+            "DO SETVAL(shop.plain, 90)",
+            "SET @a = NEXT VALUE FOR shop.plain",
+        ] {
+            assert_eq!(sql::error_of(&mut client, call).await?, 1290, "{call}");
+        }
+
         source.server.kill().await?;
         import.ends_with(0, "cutover 1 --old-server lost --yes").await?;
-        sql::run(&mut client, &["USE shop"]).await?;
+        sql::run(&mut client, &["USE shop", "DO NEXTVAL(written)"]).await?;
+        assert_eq!(sql::value(&mut client, "SELECT NEXTVAL(written)").await?, "57");
         let next = "SELECT NEXTVAL(plain), NEXTVAL(altered), NEXTVAL(early), NEXTVAL(late)";
         assert_eq!(sql::rows(&mut client, next).await?, [["3", "1070", "10", "-10"]]);
         assert_eq!(sql::error_of(&mut client, "SELECT NEXTVAL(spent)").await?, 4084);

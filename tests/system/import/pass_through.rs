@@ -112,6 +112,43 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_trigger_leaves_no_state_to_another_session() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (n INT PRIMARY KEY)",
+                "CREATE PROCEDURE shop.large(n INT) SET @who = n, @text = REPEAT('y', n)",
+                "CREATE TRIGGER shop.fills BEFORE INSERT ON shop.t FOR EACH ROW CALL shop.large(NEW.n)",
+                "CREATE PROCEDURE shop.zone() SET time_zone = '+05:17'",
+            ])
+            .await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let state = async || {
+            let read = "SELECT @who IS NULL, @@time_zone = '+05:17', COUNT(*) FROM shop.t";
+            sql::rows(&mut cluster.connect().await?, read).await
+        };
+
+        // A session whose variables exceed the limit ends.
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["INSERT INTO shop.t VALUES (5000000)"]).await?;
+        assert!(client.ping().await.is_err());
+        assert_eq!(state().await?, [["1", "0", "1"]]);
+
+        let changes = ["DROP PROCEDURE shop.large", "CREATE PROCEDURE shop.large(n INT) CALL zone"];
+        source.run(&changes).await?;
+        import.json("verify 1").await?;
+        let mut client = cluster.connect().await?;
+        let writes =
+            ["BEGIN", "INSERT INTO shop.t VALUES (1)", "INSERT INTO shop.t VALUES (2)", "COMMIT"];
+        sql::run(&mut client, &writes).await?;
+        assert_eq!(state().await?, [["1", "0", "3"]]);
+        sql::run(&mut client, &["INSERT INTO shop.t VALUES (3)"]).await?;
+        assert_eq!(state().await?, [["1", "0", "4"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn triggers_use_the_state_of_the_writing_session() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         source

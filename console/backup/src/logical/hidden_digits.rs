@@ -7,6 +7,8 @@ use super::{
     store::StoredBackup,
 };
 use shardline_admin::error::OperationError;
+use shardline_model::sql::quote_qualified;
+use shardline_syntax::ddl::DeferredScales;
 use std::sync::Arc;
 
 /// Returns for each table of the backup whether it has such a value.
@@ -41,6 +43,23 @@ fn are_in(kept: &StoredBackup, table: &TableEntry) -> Result<bool, OperationErro
         }
     }
     Ok(false)
+}
+
+/// Returns the statements that load them, if there are any. `rule` is the clause of a table that has
+/// none. A shard key or a global index cannot change its type in place.
+pub(super) fn defer(table: &TableEntry, rule: Option<&String>) -> Option<DeferredScales> {
+    let shown = table.definition();
+    let sharding = table.clause.as_ref().or(rule).filter(|clause| clause.starts_with("SHARD BY"));
+    let keys = shown.keys();
+    let is_routed = |name: &&str| {
+        let mut parts = keys.iter().flat_map(|key| &key.parts);
+        sharding.is_some_and(|clause| {
+            let mut words = clause.split(['(', ')', ',']).map(|it| it.trim_matches([' ', '`']));
+            words.any(|it| it.eq_ignore_ascii_case(name)) || parts.any(|part| part.0 == *name)
+        })
+    };
+    let routed = Vec::from_iter(shown.columns().map(|it| it.name.as_str()).filter(is_routed));
+    shown.defer_scales(&quote_qualified(&table.database, &table.name), &routed)
 }
 
 /// The note for a table that differs from its backup because of such values.

@@ -240,8 +240,7 @@ async fn load_tables(
                 .extend(declare_period(entry).into_iter().map(|it| (it, entry.stopwords.clone())));
         }
         let name = quote_qualified(&entry.database, &entry.name);
-        if let Some(scales) = entry.definition().defer_scales(&name).filter(|_| *has_hidden_digits)
-        {
+        if *has_hidden_digits && let Some(scales) = hidden_digits::defer(entry, rule) {
             entry.create = scales.create;
             alters.push((scales.restore, None));
         }

@@ -100,7 +100,7 @@ pub(super) async fn dump_table(
     let scaled = Vec::from_iter(shown.fixed_scale_columns().into_iter().filter_map(|column| {
         Some((schema.stored_columns().position(|it| it.name == column.name)?, column))
     }));
-    let mut scales = shown.defer_scales(&schema.qualified()).filter(|_| is_whole);
+    let mut scales = shown.defer_scales(&schema.qualified(), &[]).filter(|_| is_whole);
     let mut restore_scales = None;
     while let Some(row) =
         snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?

@@ -88,7 +88,8 @@ impl Executor {
         }
         self.count_passed(connection, run.traits, &end).await;
         if run.traits.assigns_variables {
-            let read = self.read_back_variables(&mut scratch.connection, run.outgoing.sql()).await;
+            let read =
+                self.read_back_after_response(&mut scratch.connection, run.outgoing.sql()).await;
             // The connection is now marked as having the full session state, but has only part.
             scratch.connection.note_applied(self.state_without_transaction());
             return read;

@@ -141,7 +141,7 @@ impl Executor {
             return outcome;
         }
         if run.traits.assigns_variables {
-            self.read_back_variables(&mut connection, run.outgoing.sql()).await?;
+            self.read_back_after_response(&mut connection, run.outgoing.sql()).await?;
         }
         if !may_release || self.holds_any(&mut connection).await {
             self.named_locks.connection = Some(connection);

@@ -485,8 +485,8 @@ async fn check_objects(
                 connection_functions(&object).into_iter().filter(|_| !settings.follows_only)
             {
                 let message = format!(
-                    "The {word} {name} calls {function}(), which describes the import's connection \
-                     in statements that pass through."
+                    "The {word} {name} calls {function}(), which uses the import's connection, \
+                     not the application's, in statements that pass through."
                 );
                 let fix = "If it needs the application's value, keep the application on the old \
                            server until the cutover.";
@@ -512,7 +512,7 @@ async fn check_objects(
     Ok(())
 }
 
-/// Returns the functions with which an object that runs on the source asks about its client.
+/// Returns the functions with which an object that runs on the source uses its connection's state.
 fn connection_functions(object: &Object) -> Vec<&'static str> {
     const NAMES: [&str; 4] = ["USER", "SESSION_USER", "SYSTEM_USER", "CONNECTION_ID"];
     let mode = SqlMode::parse(object.sql_mode()).unwrap_or_default();
@@ -526,7 +526,14 @@ fn connection_functions(object: &Object) -> Vec<&'static str> {
                 && tokens.text(at) == b")"
         })
     };
-    NAMES.into_iter().filter(is_called).collect()
+    let is_named = |[function, word]: &[&str; 2]| {
+        (0..tokens.len()).any(|at| {
+            tokens.is_keyword(at, function)
+                || (tokens.is_keyword(at, word) && tokens.is_keyword(at + 1, "VALUE"))
+        })
+    };
+    let of_sequences = [["NEXTVAL", "NEXT"], ["LASTVAL", "PREVIOUS"]].into_iter().filter(is_named);
+    NAMES.into_iter().filter(is_called).chain(of_sequences.map(|it| it[0])).collect()
 }
 
 /// Reads an object. A server shows the definition of a view whose tables are gone, but no columns.

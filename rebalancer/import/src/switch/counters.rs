@@ -46,7 +46,7 @@ impl Counters {
         for Listed { name, table_type, next_id, .. } in listed {
             let carried = match next_id {
                 _ if table_type == "SEQUENCE" => {
-                    sequences::advance(&mut link.origin, &mut link.target, &name).await
+                    sequences::copy(&mut link.origin, &mut link.target, &name).await
                 }
                 Some(next) if link.target.side == Side::Source => {
                     advance(&mut link.target, &name, next).await

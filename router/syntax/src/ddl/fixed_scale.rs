@@ -58,16 +58,17 @@ impl ShownTable<'_> {
         self.columns().filter_map(of).collect()
     }
 
-    /// `table` is the name for the statements. They omit a column that more than an index uses,
-    /// since a server may refuse to change it, or rebuild the table. `None` if no column is left.
-    pub fn defer_scales(&self, table: &str) -> Option<DeferredScales> {
+    /// `table` is the name for the statements. They omit the `kept` columns, and one that more than
+    /// an index uses, since a server may refuse to change it, or rebuild the table.
+    /// `None` if no column is left.
+    pub fn defer_scales(&self, table: &str, kept: &[&str]) -> Option<DeferredScales> {
         let is_unused = |name: &String| {
             let rest = self.without(|it| {
                 it.column().is_some_and(|it| it.name == *name)
                     || it.index().is_some_and(|it| it.expressions.is_empty())
             });
             !rest[self.name.span.end..].contains(&quote_identifier(name))
-                && self.columns_without_default().all(|it| it != name)
+                && self.columns_without_default().chain(kept.iter().copied()).all(|it| it != name)
         };
         let names = self.fixed_scale_columns().into_iter().map(|it| it.name);
         let names = Vec::from_iter(names.filter(is_unused));
@@ -88,9 +89,9 @@ impl ShownTable<'_> {
             lines.push(line);
         }
         let others = self.without(|it| it.column().is_some_and(|it| names.contains(&it.name)));
-        let kept = ShownTable::parse(&others).kept_defaults();
-        let [remove, restore] =
-            [removed, restored].map(|it| format!("ALTER TABLE {table} {}{kept}", it.join(", ")));
+        let defaults = ShownTable::parse(&others).kept_defaults();
+        let [remove, restore] = [removed, restored]
+            .map(|it| format!("ALTER TABLE {table} {}{defaults}", it.join(", ")));
         let create = self.with_lines(&Vec::from_iter(lines.iter().map(String::as_str)));
         Some(DeferredScales { create, remove, restore })
     }
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_column_in_an_expression_keeps_its_scale() {
-        let deferred = ShownTable::parse(CREATE).defer_scales("t").expect("a column");
+        let deferred = ShownTable::parse(CREATE).defer_scales("t", &[]).expect("a column");
         assert_eq!(deferred.create, CREATE.replace("(12,2)", ""));
         assert_eq!(deferred.remove, "ALTER TABLE t MODIFY `d` double DEFAULT 1.50");
         assert_eq!(deferred.restore, "ALTER TABLE t MODIFY `d` double(12,2) DEFAULT 1.50");
