@@ -123,6 +123,8 @@ pub(crate) struct Executor {
     no_wait: lock_order::NoWait,
     /// The user variables that the stored functions of the last such statement name.
     pub(crate) function_variables: String,
+    /// What the triggers of the running statement may do, if it is a write to an import's source.
+    pub(crate) source_triggers: Option<Arc<shardline_passthrough::triggers::TriggerEffects>>,
     /// Changes of session state that the next OK packet reports.
     pub(crate) tracked: Vec<SessionChange>,
 }
@@ -169,6 +171,7 @@ impl Executor {
             profile: None,
             no_wait: lock_order::NoWait::Forbidden,
             function_variables: String::new(),
+            source_triggers: None,
             tracked: Vec::new(),
             shared,
             client,

@@ -45,6 +45,7 @@ pub mod search;
 mod session;
 mod table_refs;
 pub use ddl::unsupported_defaults;
+pub use planner::sequence::last_value_variable;
 pub use session::{
     body_assignments::assigned_system_variables, routine::function_dependencies, trigger,
 };

@@ -40,6 +40,8 @@ pub struct Request<'a> {
     pub began: Option<Epoch>,
     /// Whether its account has `SUPER`.
     pub is_super: bool,
+    /// Whether the source's triggers are known to use no session state.
+    pub has_plain_triggers: bool,
     /// Whether its account may see every table of a database.
     pub sees_all_of: &'a dyn Fn(&str) -> bool,
 }
@@ -100,7 +102,7 @@ impl Imports {
             Plan::Ddl(_) | Plan::Session(_) => self.pass_schema_statement(request, plan)?,
             Plan::Rewrite(..) | Plan::Refuse(_) => None,
             _ => match source_of(request.input.catalog) {
-                Some(source) => self.pass_rows(source, plan)?,
+                Some(source) => self.pass_rows(source, request, plan)?,
                 None => return self.admit_on_shards(request).map(|()| None),
             },
         };
@@ -115,12 +117,17 @@ impl Imports {
         }
     }
 
-    pub(crate) fn of_source(&self, source: ShardId) -> Option<&Import> {
+    fn of_source(&self, source: ShardId) -> Option<&Import> {
         self.all.iter().find(|import| import.route.source_id() == source)
     }
 
-    fn pass_rows(&self, source: ShardId, plan: &mut Plan) -> Result<Option<&Import>, Denial> {
-        let has_variables = self.trigger_state(source).is_some();
+    fn pass_rows(
+        &self,
+        source: ShardId,
+        request: Request<'_>,
+        plan: &mut Plan,
+    ) -> Result<Option<&Import>, Denial> {
+        let has_variables = !request.has_plain_triggers;
         match plan {
             Plan::Single(single) => {
                 single.target = Target::Shard(source);

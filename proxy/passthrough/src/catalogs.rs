@@ -1,6 +1,6 @@
 //! Chooses the catalog that a statement is planned with during an import. No I/O.
 
-use crate::{Imports, triggers::ProgramUses};
+use crate::Imports;
 use shardline_backend::import_sources::source_shard;
 use shardline_model::{
     catalog::{Catalog, Database, Table, TableKind},
@@ -28,8 +28,6 @@ pub(crate) struct Import {
     on_source: Databases,
     /// Those of its databases that have triggers, without them.
     without_triggers: Databases,
-    /// The session state that those triggers use.
-    triggers: ProgramUses,
 }
 
 /// What the choice needs to know about a session.
@@ -82,8 +80,7 @@ impl Import {
                 without_triggers.insert(name.clone(), Arc::new(stripped));
             }
         }
-        let triggers = ProgramUses::of_triggers(&route, catalog);
-        Self { route, since, on_source, without_triggers, triggers }
+        Self { route, since, on_source, without_triggers }
     }
 
     /// Builds the source's catalog. It has all `named` tables, as the copy's schema may be behind.
@@ -124,11 +121,6 @@ impl Import {
 impl Imports {
     pub(crate) fn of_database(&self, database: &str) -> Option<&Import> {
         self.all.iter().find(|import| import.route.has(database))
-    }
-
-    /// Returns the session state that this source's triggers use, if they use any.
-    pub fn trigger_state(&self, source: ShardId) -> Option<&ProgramUses> {
-        self.of_source(source).map(|import| &import.triggers).filter(|state| state.is_any())
     }
 
     /// The routes of the imports whose statements pass through.

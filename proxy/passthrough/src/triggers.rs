@@ -1,40 +1,54 @@
 //! The session state that a source's triggers use. The source fires them on a pooled connection, so
-//! the proxy must put that state there first, and take it away afterwards. No I/O.
+//! the proxy must put that state there first, and take it away afterwards. The source's own
+//! definitions count, since the copy gets its triggers last. No I/O.
 
-use shardline_model::{catalog::Catalog, import::ImportRoute};
+use shardline_model::{catalog::Catalog, id::TableId, sql::quote_qualified};
 use shardline_router::{
-    assigned_system_variables,
+    assigned_system_variables, last_value_variable,
     lexer::{Lexer, SqlMode, TokenKind},
+    named_tables::NamedTables,
+    view::SessionView,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// What some stored programs use, as far as their text shows.
-#[derive(Clone, Debug, Default)]
+/// The forms of `SET` that change the session, but name no variable.
+const OTHER_SETTINGS: [&str; 5] = ["names", "character", "charset", "transaction", "role"];
+
+/// What some stored programs may use, as far as their text shows.
+#[derive(Debug, Default)]
 pub struct ProgramUses {
-    /// The user variables that they name, as written.
-    pub user_variables: BTreeSet<String>,
+    /// The user variables, as written.
+    user_variables: BTreeSet<String>,
     /// The system variables that they set. A routine's parameters look the same in its body.
-    pub assigned: BTreeSet<String>,
-    /// The routines that they may call, in lower case.
-    pub routines: BTreeSet<String>,
+    assigned: BTreeSet<String>,
+    /// The routines that they call, in lower case, each with whether it was asked for.
+    routines: BTreeMap<String, bool>,
+    /// The sequences that they advance, with their quoted names.
+    sequences: BTreeMap<TableId, String>,
     reads_insert_id: bool,
 }
 
 impl ProgramUses {
-    /// Those of the triggers of an import's databases.
-    pub(crate) fn of_triggers(route: &ImportRoute, catalog: &Catalog) -> Self {
-        let mut uses = Self::default();
-        let tables = catalog.tables().filter(|table| route.has(&table.database));
-        for trigger in tables.flat_map(|table| table.triggers()) {
-            uses.add(trigger.body.as_bytes(), &trigger.sql_mode, catalog);
+    /// Adds a program of `database`.
+    pub fn add(&mut self, body: &str, database: &str, sql_mode: SqlMode, catalog: &Catalog) {
+        // `information_schema` drops the escapes in strings, so any part may be code.
+        let is_kept = |it: char| it.is_alphanumeric() || "_$@.,;:=()".contains(it);
+        let unquoted = String::from_iter(body.chars().map(|it| if is_kept(it) { it } else { ' ' }));
+        let view = SessionView { database: Some(database), sql_mode, allow_explicit_ids: false };
+        for text in [body, &unquoted] {
+            self.add_words(text.as_bytes(), sql_mode, catalog);
+            let named = NamedTables::of(text.as_bytes(), &view).filter(|it| it.changes_sequence);
+            for name in named.into_iter().flat_map(|it| it.tables) {
+                let table = catalog.table(&name.database, &name.table);
+                let sequence = table.filter(|it| it.column("next_not_cached_value").is_some());
+                self.sequences
+                    .extend(sequence.map(|it| (it.id, quote_qualified(&it.database, &it.name))));
+            }
         }
-        uses
     }
 
-    /// Adds the body of a program.
-    pub fn add(&mut self, body: &[u8], sql_mode: &str, catalog: &Catalog) {
-        let mode = SqlMode::default().changed_to(sql_mode).unwrap_or_default();
-        let Ok(tokens) = Lexer::tokenize(body, mode) else { return };
+    fn add_words(&mut self, body: &[u8], sql_mode: SqlMode, catalog: &Catalog) {
+        let Ok(tokens) = Lexer::tokenize(body, sql_mode) else { return };
         self.assigned.extend(assigned_system_variables(&tokens, 0));
         for at in 0..tokens.len() {
             let text = String::from_utf8_lossy(tokens.text(at));
@@ -42,9 +56,8 @@ impl ProgramUses {
                 self.user_variables.insert(text.into_owned());
                 continue;
             }
-            let name =
-                tokens.identifier(at).map_or(text, |it| it.to_string().into()).to_lowercase();
-            self.reads_insert_id |= name.contains("last_insert_id") || name.ends_with("identity");
+            let name = tokens.identifier(at).as_deref().unwrap_or(&text).to_lowercase();
+            self.reads_insert_id |= name.contains("last_insert_id") || name.ends_with("@identity");
 
             let is_qualified = tokens.kind(at.wrapping_sub(1)) == Some(TokenKind::Dot);
             let is_procedure =
@@ -52,41 +65,110 @@ impl ProgramUses {
             let is_function = tokens.kind(at + 1) == Some(TokenKind::LeftParen)
                 && catalog.has_function_named(&name);
             if is_procedure || is_function {
-                self.routines.insert(name);
+                self.routines.entry(name).or_default();
             }
         }
     }
 
-    /// Whether a write may read or change the state of its session.
-    pub fn is_any(&self) -> bool {
-        let sets = [&self.user_variables, &self.assigned, &self.routines];
-        self.reads_insert_id || sets.iter().any(|it| !it.is_empty())
+    /// Returns the query for the called routines that are not added yet, like [`triggers_query`].
+    pub fn next_routines_query(&mut self) -> Option<String> {
+        let unread = self.routines.iter_mut().filter(|(_, is_read)| !**is_read);
+        let names = literals(unread.map(|(name, is_read)| {
+            *is_read = true;
+            name
+        }))?;
+        Some(format!(
+            "SELECT routine_definition, routine_schema, sql_mode FROM information_schema.routines \
+             WHERE routine_name IN ({names})"
+        ))
     }
 
-    /// Whether they use a form of `SET` that changes the session, but names no variable.
-    pub fn sets_other_state(&self) -> bool {
-        let forms = ["names", "character", "charset", "transaction", "role"];
-        forms.iter().any(|it| self.assigned.contains(*it))
+    /// Returns the query that has a row if they set a system variable; `None` if they cannot.
+    pub fn variables_query(&self) -> Option<String> {
+        Some(format!(
+            "SHOW SESSION VARIABLES WHERE Variable_name IN ({})",
+            literals(&self.assigned)?
+        ))
+    }
+
+    /// `sets_variable` is the result of [`Self::variables_query`].
+    pub fn into_effects(self, sets_variable: bool) -> TriggerEffects {
+        let last_values = self.sequences.keys().map(|id| last_value_variable(*id));
+        let variables = Vec::from_iter(self.user_variables.into_iter().chain(last_values));
+        TriggerEffects {
+            user_variables: variables.join(","),
+            changes_settings: sets_variable
+                || OTHER_SETTINGS.iter().any(|it| self.assigned.contains(*it)),
+            sequences: self.sequences,
+            reads_insert_id: self.reads_insert_id,
+        }
     }
 }
 
-/// The queries below run in a client's session, so they depend on no character set or SQL mode.
-fn literals<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
+/// What a write to a source may do with its connection's state.
+#[derive(Debug)]
+pub struct TriggerEffects {
+    /// The user variables to read back, separated by commas.
+    pub user_variables: String,
+    /// Whether it may set a system variable.
+    pub changes_settings: bool,
+    sequences: BTreeMap<TableId, String>,
+    reads_insert_id: bool,
+}
+
+impl TriggerEffects {
+    /// Whether a write needs nothing before or after it.
+    pub fn are_none(&self) -> bool {
+        self.user_variables.is_empty() && !self.changes_settings && !self.reads_insert_id
+    }
+
+    /// The statements before a write of a session with this `LAST_INSERT_ID()`.
+    pub fn before_write(&self, insert_id: u64) -> impl Iterator<Item = String> {
+        let set_id = self.reads_insert_id.then(|| format!("DO LAST_INSERT_ID({insert_id})"));
+        set_id
+            .into_iter()
+            .chain(self.for_each_sequence(|_, before, last| format!("{before} = {last}")))
+    }
+
+    /// The statement after a write that gives the session the values that its triggers have taken.
+    pub fn after_write(&self) -> Option<String> {
+        self.for_each_sequence(|own, before, last| {
+            format!("{own} = IF({last} <=> {before}, {own}, {last}), {before} = NULL")
+        })
+    }
+
+    /// `assign` gets the variables for the session's and the connection's last value, and the call.
+    /// The block ignores a sequence that is dropped, or that `LOCK TABLES` omits.
+    fn for_each_sequence(&self, assign: impl Fn(&str, &str, &str) -> String) -> Option<String> {
+        let statements = String::from_iter(self.sequences.iter().map(|(id, name)| {
+            let before = format!("@`_shardline_earlier_{id}`");
+            let last = format!("LASTVAL({name})");
+            format!("SET {}; ", assign(&last_value_variable(*id), &before, &last))
+        }));
+        (!statements.is_empty()).then(|| {
+            format!(
+                "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; {statements}END"
+            )
+        })
+    }
+}
+
+/// The query for the body, database and SQL mode of each trigger of these databases.
+pub fn triggers_query(databases: &[String]) -> String {
+    let of = |database: &String| {
+        let name = literals([database])?;
+        Some(format!(
+            "SELECT action_statement, trigger_schema, sql_mode FROM information_schema.triggers \
+             WHERE event_object_schema = {name}"
+        ))
+    };
+    Vec::from_iter(databases.iter().filter_map(of)).join(" UNION ALL ")
+}
+
+/// Literals for any SQL mode; `None` if there are none. No name has a character above U+FFFF.
+fn literals<'n>(names: impl IntoIterator<Item = &'n String>) -> Option<String> {
     let hex = |name: &String| String::from_iter(name.bytes().map(|byte| format!("{byte:02x}")));
-    Vec::from_iter(names.into_iter().map(|name| format!("_utf8mb4 X'{}'", hex(name)))).join(",")
-}
-
-/// The query for the body and the SQL mode of all routines with these names.
-pub fn routines_query(names: &[String]) -> String {
-    format!(
-        "SELECT CAST(routine_definition AS BINARY), CAST(sql_mode AS BINARY) \
-         FROM information_schema.routines WHERE routine_name IN ({}) LIMIT {}",
-        literals(names),
-        u32::MAX
-    )
-}
-
-/// The query that returns a row if one of these names is a system variable.
-pub fn variables_query(names: &BTreeSet<String>) -> String {
-    format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", literals(names))
+    let names = names.into_iter().filter(|name| name.chars().all(|it| it.len_utf8() < 4));
+    let literals = Vec::from_iter(names.map(|name| format!("_utf8mb4 X'{}'", hex(name))));
+    (!literals.is_empty()).then(|| literals.join(","))
 }

@@ -91,7 +91,7 @@ pub(crate) struct Memos {
     pub(crate) view_collations: Memo<shardline_model::id::TableId, String>,
     /// What the triggers of an import's source leave on a connection.
     pub(crate) source_triggers:
-        Memo<shardline_model::id::ShardId, Arc<crate::execute::source_triggers::TriggerEffects>>,
+        Memo<shardline_model::id::ShardId, Arc<shardline_passthrough::triggers::TriggerEffects>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

@@ -6,7 +6,7 @@ use crate::{
         SqlError,
         failure::{BackendFailure, ClientLost, Failure},
     },
-    execute::{Executor, source_triggers},
+    execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{
@@ -460,10 +460,16 @@ impl Executor {
         sql: &[u8],
     ) -> Result<(), BackendFailure> {
         let of_functions = std::mem::take(&mut self.function_variables);
-        let of_triggers = match connection.shard().is_import_source() {
-            true => Box::pin(source_triggers::after_write(self, connection)).await?,
-            false => String::new(),
-        };
+        let triggers = self.triggers_on(connection);
+        if triggers.as_ref().is_some_and(|it| it.changes_settings) {
+            // No other session may get it.
+            connection.set_scratch(true);
+        }
+        if let Some(sql) = triggers.as_ref().and_then(|it| it.after_write()) {
+            connection.query_ok(sql.as_bytes()).await?;
+        }
+
+        let of_triggers = triggers.as_ref().map_or("", |it| &it.user_variables);
         let texts = [sql, of_functions.as_bytes(), of_triggers.as_bytes()];
         let server = ServerPart {
             variables: self.state.volatile_variables().to_vec(),

@@ -1,74 +1,69 @@
-//! Gives the triggers of an import's source the state of the session whose write fires them; see
+//! Reads which session state the triggers of an import's source use; see
 //! [`shardline_passthrough::triggers`].
 
 use super::Executor;
-use crate::cluster::memos::SchemaVersion;
-use shardline_backend::{BackendConnection, BackendError, TextLimits};
+use crate::{
+    cluster::{memos::SchemaVersion, schema::texts},
+    error::failure::Failure,
+};
+use shardline_backend::BackendConnection;
 use shardline_model::{catalog::Catalog, id::ShardId};
-use shardline_passthrough::triggers::{ProgramUses, routines_query, variables_query};
-use std::{collections::BTreeSet, sync::Arc};
+use shardline_passthrough::triggers::{ProgramUses, TriggerEffects, triggers_query};
+use std::sync::Arc;
 
-/// What a source's triggers, and the routines that they call, may leave on a connection.
-pub(crate) struct TriggerEffects {
-    /// The user variables, separated by commas.
-    user_variables: String,
-    sets_system_variables: bool,
+/// Returns the effects of a source's triggers, if they were read lately.
+pub(crate) fn known(exec: &Executor, source: ShardId) -> Option<Arc<TriggerEffects>> {
+    exec.shared.memos.source_triggers.get(SchemaVersion::of(&exec.catalog()), &source)
 }
 
-/// Returns the statement that sets LAST_INSERT_ID() before a write, if the source's triggers may read it.
-#[cold]
-pub(super) fn insert_id_statement(exec: &Executor, source: ShardId) -> Option<Vec<u8>> {
-    let imports = exec.shared.pass_through.imports(&exec.catalog(), &exec.shared.pools);
-    imports.trigger_state(source)?;
-    Some(format!("DO LAST_INSERT_ID({})", exec.values.last_insert_id).into_bytes())
-}
-
-/// Returns the user variables to read back after a write, separated by commas. If a trigger may have
-/// set a system variable, no other session gets the connection.
-#[cold]
-pub(super) async fn after_write(
+/// Returns the effects of the triggers in the source's own `catalog`; `None` if they have none.
+pub(crate) async fn read(
     exec: &mut Executor,
-    connection: &mut BackendConnection,
-) -> Result<String, BackendError> {
-    let (catalog, source) = (exec.catalog(), connection.shard());
-    let imports = exec.shared.pass_through.imports(&catalog, &exec.shared.pools);
-    let Some(triggers) = imports.trigger_state(source) else { return Ok(String::new()) };
-    let (memo, version) = (&exec.shared.memos.source_triggers, SchemaVersion::of(&catalog));
-    let effects = match memo.get(version, &source) {
-        Some(known) => known,
+    source: ShardId,
+    catalog: &Catalog,
+) -> Result<Option<Arc<TriggerEffects>>, Failure> {
+    let effects = match known(exec, source) {
+        Some(effects) => effects,
         None => {
-            let read = Arc::new(read_effects(connection, triggers.clone(), &catalog).await?);
-            memo.put(version, source, read.clone());
-            read
+            let version = SchemaVersion::of(&exec.catalog());
+            let effects = Arc::new(ask_source(exec, source, catalog).await?);
+            exec.shared.memos.source_triggers.put(version, source, effects.clone());
+            effects
         }
     };
-    if effects.sets_system_variables {
-        connection.set_scratch(true);
-    }
-    Ok(effects.user_variables.clone())
+    Ok(Some(effects).filter(|it| !it.are_none()))
 }
 
-async fn read_effects(
-    connection: &mut BackendConnection,
-    mut uses: ProgramUses,
+async fn ask_source(
+    exec: &mut Executor,
+    source: ShardId,
     catalog: &Catalog,
-) -> Result<TriggerEffects, BackendError> {
-    let mut query = async |sql: String| {
-        connection.query_rows(sql.as_bytes(), TextLimits::default()).await.map(|it| it.rows)
-    };
-    let mut read = BTreeSet::new();
-    while read != uses.routines {
-        let unread = Vec::from_iter(uses.routines.difference(&read).cloned());
-        for row in query(routines_query(&unread)).await? {
-            if let [Some(body), Some(sql_mode)] = &row[..] {
-                uses.add(body, &String::from_utf8_lossy(sql_mode), catalog);
+) -> Result<TriggerEffects, Failure> {
+    let mut uses = ProgramUses::default();
+    let mut next = Some(triggers_query(&Vec::from_iter(catalog.databases.keys().cloned())));
+    while let Some(query) = next {
+        for row in texts(exec.query_shard(source, &query).await?) {
+            if let [Some(body), Some(database), Some(sql_mode)] = &row[..] {
+                let sql_mode = exec.mode.changed_to(sql_mode).unwrap_or(exec.mode);
+                uses.add(body, database, sql_mode, catalog);
             }
         }
-        read.extend(unread);
+        next = uses.next_routines_query();
     }
 
-    let sets_system_variables = uses.sets_other_state()
-        || !(uses.assigned.is_empty() || query(variables_query(&uses.assigned)).await?.is_empty());
-    let user_variables = Vec::from_iter(uses.user_variables).join(",");
-    Ok(TriggerEffects { user_variables, sets_system_variables })
+    let sets_variable = match uses.variables_query() {
+        Some(query) => !exec.query_shard(source, &query).await?.rows.is_empty(),
+        None => false,
+    };
+    Ok(uses.into_effects(sets_variable))
+}
+
+impl Executor {
+    /// Returns the effects of the running statement's triggers, if they concern this connection.
+    pub(super) fn triggers_on(
+        &self,
+        connection: &BackendConnection,
+    ) -> Option<Arc<TriggerEffects>> {
+        self.source_triggers.clone().filter(|_| connection.shard().is_import_source())
+    }
 }

@@ -9,7 +9,10 @@ use crate::{
     planner::{functions, session_call::SessionCall},
     table_refs,
 };
-use shardline_model::catalog::{Catalog, Table};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    id::TableId,
+};
 use std::{ops::Range, sync::Arc};
 
 /// One call to a sequence function.
@@ -24,6 +27,11 @@ enum Verb {
     Next,
     Last,
     Set,
+}
+
+/// The user variable that has a session's last value of a sequence.
+pub fn last_value_variable(sequence: TableId) -> String {
+    format!("@`_shardline_last_{sequence}`")
 }
 
 /// All sequence calls in a statement.
@@ -102,8 +110,7 @@ impl SequenceCall {
         catalog: &Catalog,
         database: Option<&str>,
     ) -> Option<SessionCall> {
-        let variable =
-            format!("@`_shardline_last_{}`", self.sequence(pieces, catalog, database)?.id);
+        let variable = last_value_variable(self.sequence(pieces, catalog, database)?.id);
         let name: Vec<u8> = self.name.flat_map(|at| pieces.text(at)).copied().collect();
         let text = match self.verb {
             Verb::Next => format!("({variable} := NEXTVAL({}))", String::from_utf8_lossy(&name)),

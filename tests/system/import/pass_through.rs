@@ -110,6 +110,7 @@ async fn snapshots(app: &mut Conn, direct: &mut Conn) -> Result<()> {
 
 mod slow {
     use super::*;
+    use shardline_tests::{timing::HANG, wait};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_trigger_leaves_no_state_to_another_session() -> Result<()> {
@@ -145,6 +146,48 @@ mod slow {
         assert_eq!(state().await?, [["1", "0", "3"]]);
         sql::run(&mut client, &["INSERT INTO shop.t VALUES (3)"]).await?;
         assert_eq!(state().await?, [["1", "0", "4"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_lastval_follows_a_trigger_during_the_copy() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "USE shop",
+                "CREATE TABLE a_large (id INT PRIMARY KEY) SELECT seq id, REPEAT('x', 1000) v FROM seq_1_to_100000",
+                "CREATE SEQUENCE s NOCACHE",
+                "CREATE TABLE t (id INT PRIMARY KEY, note TEXT)",
+                "CREATE TABLE plain (id INT PRIMARY KEY)",
+                "CREATE TRIGGER numbers BEFORE INSERT ON t FOR EACH ROW \
+                 SET NEW.note = 'it''s #', NEW.id = NEXT VALUE FOR s, @taken = NEW.id",
+            ])
+            .await?;
+        import
+            .json(&format!("start {} --max-mbps 1 --no-wait --yes", source.arguments("shop")))
+            .await?;
+        wait::until("the copy begins", HANG, || async {
+            ensure!(import.json("status 1").await?["state"] == "copying");
+            Ok(())
+        })
+        .await?;
+        let (mut first, mut second) = tokio::try_join!(cluster.connect(), cluster.connect())?;
+        const STATE: &str = "SELECT LASTVAL(shop.s), @taken + 0";
+
+        sql::run(&mut first, &["INSERT INTO shop.t VALUES (0, '')"]).await?;
+        sql::run(&mut second, &["BEGIN", "INSERT INTO shop.t VALUES (0, '')", "COMMIT"]).await?;
+        sql::run(&mut first, &["INSERT INTO shop.plain VALUES (LASTVAL(shop.s))"]).await?;
+        let locked =
+            ["LOCK TABLES shop.plain WRITE", "INSERT INTO shop.plain VALUES (7)", "UNLOCK TABLES"];
+        sql::run(&mut second, &locked).await?;
+        assert_eq!(sql::rows(&mut first, STATE).await?, [["1", "1"]]);
+        assert_eq!(sql::rows(&mut second, STATE).await?, [["2", "2"]]);
+        assert_eq!(
+            sql::rows(&mut first, "SELECT id FROM shop.plain ORDER BY id").await?,
+            [["1"], ["7"]]
+        );
+        assert_eq!(import.json("status 1").await?["state"], "copying");
         Ok(())
     }
 

@@ -10,7 +10,6 @@ use crate::{
     execute::{
         Executor,
         relay::{Interruption, interruption},
-        source_triggers,
     },
 };
 use shardline_backend::{
@@ -215,8 +214,8 @@ impl Executor {
         {
             preamble.push(time_zone_log::CALL.into());
         }
-        if access.writes && connection.shard().is_import_source() {
-            preamble.extend(source_triggers::insert_id_statement(self, connection.shard()));
+        if let Some(triggers) = self.triggers_on(connection).filter(|_| access.writes) {
+            preamble.extend(triggers.before_write(self.values.last_insert_id).map(Into::into));
         }
         preamble
     }

@@ -5,7 +5,7 @@ use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
     cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER, schema::texts},
     error::{SqlError, failure::Failure},
-    execute::{Position, statement::Statement},
+    execute::{Executor, Position, source_triggers, statement::Statement},
     session::Session,
 };
 use shardline_accounts::visibility::sees_table;
@@ -22,6 +22,7 @@ use shardline_passthrough::{
     hold,
     locks::{self, SourceLock},
     sampler::{self, Sample},
+    source_of,
 };
 use shardline_router::{
     plan::{LockedTable, Plan, SessionStatement, TableName},
@@ -108,8 +109,13 @@ pub(super) fn admit(
     let (began, is_super) = (began(session), session.may(Privileges::SUPER));
     let sees_all_of =
         &|database: &str| sees_table(&session.privileges(input.catalog), database, "");
+    let triggers =
+        source_of(input.catalog).and_then(|it| source_triggers::known(&session.exec, it));
+    let has_plain_triggers = triggers.is_some_and(|it| it.are_none());
     let route = with_facts(session, |session| {
-        imports.admit(Request { template, input, session, began, is_super, sees_all_of }, plan)
+        let request =
+            Request { template, input, session, began, is_super, has_plain_triggers, sees_all_of };
+        imports.admit(request, plan)
     });
     let route = match route {
         // The import itself disables and enables them.
@@ -120,6 +126,25 @@ pub(super) fn admit(
         sample(session, route, template, input);
     }
     Ok(route.is_some())
+}
+
+/// Lets a write that passes through give the source's triggers its session's state.
+#[cold]
+pub(super) async fn read_triggers(
+    exec: &mut Executor,
+    plan: &Plan,
+    catalog: &Catalog,
+) -> Result<(), Failure> {
+    let is_read_back = match plan {
+        Plan::Single(single) => single.traits.writes && single.traits.assigns_variables,
+        Plan::Write(write) => write.load.as_ref().is_some_and(|load| load.assigns_variables),
+        _ => false,
+    };
+    exec.source_triggers = match source_of(catalog).filter(|_| is_read_back) {
+        Some(source) => source_triggers::read(exec, source, catalog).await?,
+        None => None,
+    };
+    Ok(())
 }
 
 fn sample(session: &Session, route: &ImportRoute, template: &Template, input: &BindInput<'_>) {

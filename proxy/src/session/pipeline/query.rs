@@ -205,6 +205,9 @@ impl Session {
             drop((noted, catalog));
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
+        if catalog.has_imports() {
+            Box::pin(import::read_triggers(&mut self.exec, &noted.plan, &catalog)).await?;
+        }
         if compensated_rows::may_exist(&self.exec) {
             Box::pin(compensated_rows::wait(&mut self.exec, &noted, &catalog)).await?;
         }

@@ -526,14 +526,11 @@ fn connection_functions(object: &Object) -> Vec<&'static str> {
                 && tokens.text(at) == b")"
         })
     };
-    let is_named = |[function, word]: &[&str; 2]| {
-        (0..tokens.len()).any(|at| {
-            tokens.is_keyword(at, function)
-                || (tokens.is_keyword(at, word) && tokens.is_keyword(at + 1, "VALUE"))
-        })
-    };
-    let of_sequences = [["NEXTVAL", "NEXT"], ["LASTVAL", "PREVIOUS"]].into_iter().filter(is_named);
-    NAMES.into_iter().filter(is_called).chain(of_sequences.map(|it| it[0])).collect()
+    let reads_last_value = (0..tokens.len()).any(|at| {
+        tokens.is_keyword(at, "LASTVAL")
+            || (tokens.is_keyword(at, "PREVIOUS") && tokens.is_keyword(at + 1, "VALUE"))
+    });
+    NAMES.into_iter().filter(is_called).chain(reads_last_value.then_some("LASTVAL")).collect()
 }
 
 /// Reads an object. A server shows the definition of a view whose tables are gone, but no columns.
