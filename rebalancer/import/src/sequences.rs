@@ -16,12 +16,11 @@ async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
     }
 }
 
-/// Copies a sequence's state. `RESTART` or an `INSERT` may have moved it back, or redefined it.
+/// Copies a sequence's state, and discards the target's cached values. `RESTART` or an `INSERT` may
+/// have moved it back, or redefined it.
 pub(crate) async fn copy(origin: &mut Server, target: &mut Server, name: &Name) -> Result<()> {
     let (wanted, found) = (read_state(origin, name).await?, read_state(target, name).await?);
-    let Some((wanted, found)) = wanted.zip(found).filter(|(wanted, found)| wanted != found) else {
-        return Ok(());
-    };
+    let Some((wanted, found)) = wanted.zip(found) else { return Ok(()) };
 
     // SETVAL only advances, but unlike INSERT it does not wait for readers such as a backup.
     let [next, definition @ .., cycles] = &wanted;

@@ -66,6 +66,22 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_rollback_discards_the_cached_values_of_a_sequence() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source
+            .run(&["CREATE DATABASE shop", "CREATE SEQUENCE shop.s", "DO NEXTVAL(shop.s)"])
+            .await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["DO SETVAL(shop.s, 1000)"]).await?;
+
+        import.ends_with(0, "rollback 1 --yes").await?;
+        assert_eq!(sql::value(&mut client, "SELECT NEXTVAL(shop.s)").await?, "1001");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_sequences_of_a_standby_are_never_behind_its_rows() -> Result<()> {
         let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let setup = [
