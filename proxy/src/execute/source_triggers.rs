@@ -4,9 +4,15 @@
 use super::Executor;
 use crate::{
     cluster::{memos::SchemaVersion, schema::texts},
-    error::failure::Failure,
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
 };
-use shardline_backend::BackendConnection;
+use shardline_backend::{
+    BackendConnection, TextLimits,
+    state::{Names, SessionState},
+};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_passthrough::triggers::{ProgramUses, TriggerEffects, triggers_query};
 use std::sync::Arc;
@@ -34,25 +40,36 @@ pub(crate) async fn read(
     Ok(Some(effects).filter(|it| !it.are_none()))
 }
 
+/// Uses another connection than the transaction's, whose snapshot the queries would open on MySQL.
 async fn ask_source(
     exec: &mut Executor,
     source: ShardId,
     catalog: &Catalog,
 ) -> Result<TriggerEffects, Failure> {
+    let mut connection = exec.connection_outside_transaction(source).await?;
+    let state = SessionState::new(Names::utf8mb4(), exec.state.database());
+    let (name, mode) = (exec.shard_name(source), exec.mode);
+    let mut query = async |sql: String| {
+        let rows = connection.query_under(&state, sql.as_bytes(), TextLimits::default()).await;
+        rows.map(texts).map_err(|error| match BackendFailure::from(error) {
+            BackendFailure::Told(error) => error,
+            BackendFailure::Lost(reason) => SqlError::shard_unreachable(&name, &reason),
+        })
+    };
+
     let mut uses = ProgramUses::default();
     let mut next = Some(triggers_query(&Vec::from_iter(catalog.databases.keys().cloned())));
-    while let Some(query) = next {
-        for row in texts(exec.query_shard(source, &query).await?) {
+    while let Some(sql) = next {
+        for row in query(sql).await? {
             if let [Some(body), Some(database), Some(sql_mode)] = &row[..] {
-                let sql_mode = exec.mode.changed_to(sql_mode).unwrap_or(exec.mode);
-                uses.add(body, database, sql_mode, catalog);
+                uses.add(body, database, mode.changed_to(sql_mode).unwrap_or(mode), catalog);
             }
         }
         next = uses.next_routines_query();
     }
 
     let sets_variable = match uses.variables_query() {
-        Some(query) => !exec.query_shard(source, &query).await?.rows.is_empty(),
+        Some(sql) => !query(sql).await?.is_empty(),
         None => false,
     };
     Ok(uses.into_effects(sets_variable))

@@ -210,8 +210,11 @@ mod slow {
         let (mut first, mut second) = tokio::try_join!(cluster.connect(), cluster.connect())?;
         const STATE: &str = "SELECT @own + 0, @sum + 0, @calls + 0";
 
-        sql::run(&mut first, &["INSERT INTO shop.ids VALUES ()"]).await?;
+        // Reading the triggers' definitions opens no snapshot.
+        sql::run(&mut first, &["BEGIN", "INSERT INTO shop.ids VALUES ()"]).await?;
         sql::run(&mut second, &["INSERT INTO shop.ids VALUES ()"]).await?;
+        assert_eq!(sql::value(&mut first, "SELECT COUNT(*) FROM shop.ids").await?, "2");
+        sql::run(&mut first, &["COMMIT"]).await?;
         sql::run(&mut first, &["INSERT INTO shop.t (v) VALUES (1), (2)"]).await?;
         sql::run(&mut second, &["INSERT INTO shop.t (v) VALUES (10)"]).await?;
         assert_eq!(sql::rows(&mut first, STATE).await?, [["3", "3", "2"]]);
