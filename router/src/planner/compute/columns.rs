@@ -94,17 +94,12 @@ impl NeededColumns {
         let left = |column: &&Column| !chosen.iter().any(|one| one.name == column.name);
         let complete = stored().filter(left).all(may_lack);
         if all {
-            chosen.extend(zone_dependent(table));
+            // A copy could compute other values than are stored, or fail to.
+            chosen.extend(table.generated_columns().map(|(column, _)| column));
         }
         let columns = chosen.into_iter().map(|column| fetch_column(table, column));
         Ok((columns.collect::<Result<_, Refusal>>()?, complete))
     }
-}
-
-/// All generated columns, if one depends on the time zone. A copy could compute other values.
-pub(crate) fn zone_dependent(table: &Table) -> Vec<&Column> {
-    let reads_zone = table.depends_on_session();
-    table.generated_columns().filter(|_| reads_zone).map(|(column, _)| column).collect()
 }
 
 pub(crate) fn fetch_column(table: &Table, column: &Column) -> Result<FetchColumn, Refusal> {

@@ -60,9 +60,10 @@ impl FetchBuilder<'_> {
                 of: renamed.is_some().then(|| real.clone()),
                 is_hidden,
                 has_periods: fetched.has_periods,
-                is_materialized: super::columns::zone_dependent(&fetched.table)
-                    .iter()
-                    .any(|column| fetched.columns.iter().any(|it| it.name == column.name)),
+                is_materialized: fetched
+                    .table
+                    .generated_columns()
+                    .any(|(column, _)| fetched.columns.iter().any(|it| it.name == column.name)),
                 needs_float_default: fetched.lock == Some(FetchLock::Update)
                     && columns.iter().any(|it| {
                         it.type_name() == "float"
