@@ -33,7 +33,7 @@ pub struct KeyChanges<'a> {
     pub clauses: &'a AlterClauses,
     /// Whether the statement fails if a value does not fit its new type.
     pub is_strict: bool,
-    /// Whether a rebuild may change generated keys, because they were computed in another time zone.
+    /// Whether a rebuild may change generated keys, because their expressions now give other values.
     pub recomputes_keys: bool,
 }
 

@@ -45,8 +45,17 @@ fn has_name(sql: &[u8], mode: SqlMode, matches: impl Fn(&str) -> bool) -> bool {
 
 /// The condition that the session would compute other values than a row has.
 pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
+    differs_in(table.generated_columns(), prefix, mode)
+}
+
+/// Like [`differs`], for some generated columns with their expressions.
+pub fn differs_in<'t>(
+    columns: impl Iterator<Item = (&'t Column, &'t str)>,
+    prefix: &str,
+    mode: SqlMode,
+) -> String {
     let printed = SqlMode { no_backslash_escapes: false, utf8: true, ..mode };
-    let equal = table.generated_columns().map(|(column, expression)| {
+    let equal = columns.map(|(column, expression)| {
         let qualified = substitute(expression.as_bytes(), printed, |tokens, at| {
             let text = &expression[tokens.get(at)?.span.range()];
             let sql = match text.as_bytes().first()? {

@@ -32,7 +32,7 @@ pub fn depends_on_time_zone(table: &TableSchema) -> bool {
 
 /// Whether a stored column may depend on one of the [`expression_settings`].
 fn depends_on_variables(table: &TableSchema) -> bool {
-    let parts = [" / ", "date", "time", "day", "week", "month", "year", "interval"];
+    let parts = [" / ", "date", "time", "day", "week", "month", "year", "interval", "second("];
     let is_affected = |it: &ColumnSchema| match it.generated {
         Generated::No => it.is_read && (it.data_type == "char" || it.data_type.contains("time")),
         Generated::Virtual | Generated::Stored => {
@@ -215,6 +215,23 @@ impl ZoneFinder {
             assignments.map(|assignment| RowSettings { assignment, ..RowSettings::default() }),
         );
         Ok(Some(finder))
+    }
+
+    /// Like [`Self::open_with_variables`], for a copy that must notice every stored value that it cannot
+    /// reproduce.
+    ///
+    /// # Errors
+    /// A statement fails.
+    pub async fn open_for_all_stored<Q: Query>(
+        server: &mut Q,
+        table: &TableSchema,
+    ) -> Result<Option<Self>, Q::Error> {
+        match Self::open_with_variables(server, table).await? {
+            None if table.columns.iter().any(|it| it.generated == Generated::Stored) => {
+                Self::create(server, table).await.map(Some)
+            }
+            finder => Ok(finder),
+        }
     }
 
     /// Tries this zone first for every row.

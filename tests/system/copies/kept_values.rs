@@ -3,7 +3,7 @@
 mod slow {
     use crate::{
         durability::restarted_history::wait_until_archived,
-        operations::{ends_with, json},
+        operations::{ends_with, json, shardline},
     };
     use anyhow::{Context, Result};
     use mysql_async::Conn;
@@ -30,7 +30,7 @@ mod slow {
     ];
 
     /// Starts a cluster with [`SETUP`], and with a stored generated 1 whose expression gives 0.
-    async fn start() -> Result<(UpCluster, Conn)> {
+    async fn start_with(distribution: &str) -> Result<(UpCluster, Conn)> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;
         sql::run(&mut client, &SETUP).await?;
@@ -38,14 +38,14 @@ mod slow {
             true => (
                 "x CHAR(1) COLLATE utf8mb4_general_ci DEFAULT 'A'",
                 "x = n",
-                "x CHAR(1) COLLATE utf8mb4_bin",
+                "x CHAR(1) COLLATE utf8mb4_bin DEFAULT 'A'",
             ),
             false => ("x INT AS (n = 'a') VIRTUAL", "x", "x INT AS (n = 'b') VIRTUAL"),
         };
         let stale = [
             format!(
                 "CREATE TABLE stale (id INT PRIMARY KEY, n CHAR(1) COLLATE utf8mb4_general_ci, \
-                 {column}, kept INT AS ({stored}) STORED) SINGLE ON s1"
+                 {column}, kept INT AS ({stored}) STORED) {distribution}"
             ),
             "INSERT INTO stale (id, n) VALUES (1, 'a')".to_owned(),
             format!("ALTER TABLE stale MODIFY {change}"),
@@ -77,7 +77,7 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_recovery_and_a_restore_keep_them_or_name_the_table() -> Result<()> {
-        let (cluster, mut client) = start().await?;
+        let (cluster, mut client) = start_with("SINGLE ON s1").await?;
         assert_digits_are_kept(&cluster).await?;
         let folder = Folder::new()?;
         let [archive, backup] = ["archive", "backup"].map(|it| folder.path().join(it));
@@ -99,8 +99,39 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_join_reads_them_and_a_rebuild_corrects_their_global_index() -> Result<()> {
+        let (_cluster, mut client) = start_with("SHARD BY HASH (id)").await?;
+        let joined = "SELECT kept FROM stale JOIN digits ON digits.id = stale.id + 1";
+        assert_eq!(sql::value(&mut client, joined).await?, "1");
+
+        let statements =
+            ["CREATE UNIQUE INDEX kept ON stale (kept)", "ALTER TABLE stale FORCE, ALGORITHM=COPY"];
+        sql::run(&mut client, &statements).await?;
+
+        assert_eq!(sql::rows(&mut client, "SELECT id FROM stale WHERE kept = 0").await?, [["1"]]);
+        for id in 2..6 {
+            let duplicate = format!("INSERT INTO stale (id, n) VALUES ({id}, 'a')");
+            assert_eq!(sql::error_of(&mut client, &duplicate).await?, 1062);
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_repair_writes_no_other_value() -> Result<()> {
+        let (cluster, _client) = start_with("BROADCAST").await?;
+        let mut shard = cluster.connect_shard("s2").await?;
+        sql::run(&mut shard, &["DELETE FROM d.stale"]).await?;
+
+        let repair = ["inspect", "data", "repair", "--from", "s1"];
+        let said = String::from_utf8(shardline(&cluster, &repair).await?.stdout)?;
+        assert!(said.contains("cannot be copied exactly"), "{said}");
+        assert_eq!(sql::value(&mut shard, "SELECT COUNT(*) FROM d.stale").await?, "0");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_reshard_stops_until_the_rows_are_updated() -> Result<()> {
-        let (cluster, mut client) = start().await?;
+        let (cluster, mut client) = start_with("SINGLE ON s1").await?;
         let reshard = "ALTER TABLE stale SINGLE ON s2";
         let failed = sql::run(&mut client, &[reshard]).await.err().context("it succeeded")?;
         assert!(format!("{failed:?}").contains("stale stored generated values"), "{failed:?}");

@@ -122,7 +122,7 @@ impl RowSource {
         )];
 
         let settings =
-            match ZoneFinder::open_with_variables(server, schema).await.map_err(failed)? {
+            match ZoneFinder::open_for_all_stored(server, schema).await.map_err(failed)? {
                 Some(mut finder) => {
                     finder.localize(server, &mut rows).await.map_err(failed)?.pop().flatten()
                 }

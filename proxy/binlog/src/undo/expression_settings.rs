@@ -14,8 +14,9 @@ pub const SIGNED_SUBTRACTION: &str =
 pub fn expression_settings() -> Vec<String> {
     let modes = ["", ",NO_ZERO_DATE,NO_ZERO_IN_DATE"]
         .map(|it| format!("sql_mode = 'NO_AUTO_VALUE_ON_ZERO{it}'"));
-    // MariaDB skips the comment. It lacks that mode, and stores no column that depends on its own.
-    let added = ["',PAD_CHAR_TO_FULL_LENGTH'", "/*!80000 ',TIME_TRUNCATE_FRACTIONAL' */"]
+    // Each family has the mode that changes its own treatment of fractional seconds.
+    let fractions = "/*!80000 ',TIME_TRUNCATE_FRACTIONAL' */ /*M! ',TIME_ROUND_FRACTIONAL' */";
+    let added = ["',PAD_CHAR_TO_FULL_LENGTH'", fractions]
         .map(|it| format!("sql_mode = ('{}' {it})", super::SQL_MODE));
     let digits = (0..=30).map(|it| format!("div_precision_increment = {it}"));
     let weeks = (0..=7).map(|it| format!("default_week_format = {it}"));

@@ -85,27 +85,31 @@ pub(super) async fn check_new_columns(
 }
 
 /// Whether the statement rebuilds a table whose shard key or global index has a generated column,
-/// and the session would compute other values than some row has.
+/// and the session would compute other values than some row has. Another session or an in-place
+/// ALTER TABLE may have left those.
 pub(super) async fn recomputes_keys(
     exec: &mut Executor,
     catalog: &Catalog,
     (table, new_name): (&Table, &TableName),
     sql: &[u8],
 ) -> Result<bool, Failure> {
-    let is_generated = |name: &str| table.column(name).is_some_and(|it| it.generated);
-    let has_key = table.key_column_names().into_iter().any(is_generated)
-        || catalog
-            .global_indexes_of(table.id)
-            .any(|it| it.pairs().any(|(name, _)| is_generated(name)));
+    let indexed =
+        catalog.global_indexes_of(table.id).flat_map(|it| it.pairs().map(|pair| pair.0.as_str()));
+    let keys = Vec::from_iter(table.key_column_names().into_iter().chain(indexed));
+    let keys = Vec::from_iter(keys.iter().filter_map(|name| table.column(name)));
     let name = name_of(table);
-    if !(has_key
-        && table.depends_on_session()
+    if !(keys.iter().any(|it| it.generated)
         && dry_run::reads_all_rows(exec, catalog, (&name, new_name), sql).await?)
     {
         return Ok(false);
     }
 
-    let differs = old_values::differs(table, "", exec.mode);
+    // A key may read another generated column.
+    let is_input = |column: &Column| {
+        table.generated_columns().any(|(_, it)| it.contains(&quote_identifier(&column.name)))
+    };
+    let columns = table.generated_columns().filter(|(it, _)| keys.contains(it) || is_input(it));
+    let differs = old_values::differs_in(columns, "", exec.mode);
     let query = format!("SELECT 1 FROM {} WHERE {differs} LIMIT 1", full_name(&name));
     for shard in catalog.open_shards() {
         if !exec.query_shard(shard, &query).await?.rows.is_empty() {
