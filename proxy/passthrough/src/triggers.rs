@@ -11,6 +11,8 @@ use shardline_router::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The longest name of a user variable.
+const VARIABLE_CHARS_MAX: usize = 64;
 /// The forms of `SET` that change the session, but name no variable.
 const OTHER_SETTINGS: [&str; 5] = ["names", "character", "charset", "transaction", "role"];
 
@@ -53,7 +55,7 @@ impl ProgramUses {
         for at in 0..tokens.len() {
             let text = String::from_utf8_lossy(tokens.text(at));
             if tokens.kind(at) == Some(TokenKind::UserVariable) {
-                self.user_variables.insert(text.into_owned());
+                self.user_variables.extend(is_valid_variable(&text).then(|| text.into_owned()));
                 continue;
             }
             let name = tokens.identifier(at).as_deref().unwrap_or(&text).to_lowercase();
@@ -103,6 +105,14 @@ impl ProgramUses {
             reads_insert_id: self.reads_insert_id,
         }
     }
+}
+
+/// Whether a server can have this user variable. A string or a comment may look like any other.
+fn is_valid_variable(written: &str) -> bool {
+    let name = written.trim_start_matches('@').trim_matches(['`', '\'', '"']);
+    (1..=VARIABLE_CHARS_MAX).contains(&name.chars().count())
+        && !name.ends_with(' ')
+        && name.chars().all(|it| it.len_utf8() < 4 && !it.is_control() && !"`'\"\\".contains(it))
 }
 
 /// What a write to a source may do with its connection's state.

@@ -199,6 +199,8 @@ mod slow {
                 "CREATE DATABASE shop",
                 "CREATE TABLE shop.ids (id INT AUTO_INCREMENT PRIMARY KEY)",
                 "CREATE TABLE shop.t (v INT PRIMARY KEY, parent INT)",
+                "CREATE TRIGGER shop.mails BEFORE UPDATE ON shop.t FOR EACH ROW \
+                 SET NEW.v = /* me @ home */ 'x@😀' LIKE '%@%' OR 'it''s' = 'c@-' OR @'q' OR @`q r`",
                 "CREATE PROCEDURE shop.counts() SET @calls = COALESCE(@calls, 0) + 1",
                 "CREATE FUNCTION shop.adds(v INT) RETURNS INT DETERMINISTIC \
                  BEGIN CALL counts(); RETURN @sum := COALESCE(@sum, 0) + v; END",
