@@ -57,11 +57,19 @@ impl KeyChanges<'_> {
         let mut inputs = reads
             .filter_map(|name| self.old.table.column(name))
             .filter(|it| !it.generated || position(it) < position(from));
+        let is_redefined = |from: &Column, to: &Column| {
+            self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
+        };
+        // JSON functions see an input's type, and DEFAULT() its default.
+        let line = self.old.shown.column_line(&from.name).unwrap_or_default();
+        let reads_definitions = line.contains("json") || line.contains("default(");
         self.recomputes_keys
-            || self.old.shown.column_line(&from.name) != self.new.shown.column_line(&to.name)
+            || is_redefined(from, to)
             || from.collation != to.collation
             || inputs.any(|input| {
-                self.pair(&input.name).is_none_or(|(from, to)| !self.reads_alike(from, to))
+                self.pair(&input.name).is_none_or(|(from, to)| {
+                    !self.reads_alike(from, to) || (reads_definitions && is_redefined(from, to))
+                })
             })
     }
 

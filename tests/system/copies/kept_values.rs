@@ -117,6 +117,30 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_global_index_follows_the_type_and_default_of_an_input() -> Result<()> {
+        let (_cluster, mut client) = start_with("").await?;
+        let json = ("LONGTEXT COLLATE utf8mb4_bin", "JSON_ARRAY(c)", "JSON", "[1]");
+        let sign =
+            ("INT", "CONCAT(c, JSON_TYPE(CAST(c AS JSON)))", "INT UNSIGNED", "1UNSIGNED INTEGER");
+        let default = ("INT DEFAULT 1", "CONCAT(c, '-', DEFAULT(c))", "BIGINT DEFAULT 2", "1-2");
+        for (old, expression, new, value) in [if is_mysql() { sign } else { json }, default] {
+            let statements = [
+                format!(
+                    "CREATE TABLE t (id INT PRIMARY KEY, c {old}, \
+                     g VARCHAR(60) AS ({expression}) STORED, UNIQUE (g)) SHARD BY HASH (id)"
+                ),
+                "INSERT INTO t (id, c) VALUES (1, '1'), (2, '2'), (3, '3')".to_owned(),
+                format!("ALTER TABLE t MODIFY c {new}"),
+            ];
+            sql::run(&mut client, &statements).await?;
+            let lookup = format!("SELECT id FROM t WHERE g = '{value}'");
+            assert_eq!(sql::rows(&mut client, &lookup).await?, [["1"]], "{expression}");
+            sql::run(&mut client, &["DROP TABLE t"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_repair_writes_no_other_value() -> Result<()> {
         let (cluster, _client) = start_with("BROADCAST").await?;
         let mut shard = cluster.connect_shard("s2").await?;
