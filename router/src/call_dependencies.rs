@@ -291,7 +291,7 @@ impl CallDependencies {
 }
 
 /// Collects possible function calls: every name followed by `(`, with its database.
-fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> FunctionDependencies {
+pub(crate) fn calls(pieces: &Pieces<'_>, database: Option<&str>) -> FunctionDependencies {
     let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
     let names = opens.filter_map(|end| {
         let length = if end >= 3 && pieces.is(end - 2, TokenKind::Dot) { 3 } else { 1 };

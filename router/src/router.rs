@@ -158,7 +158,7 @@ fn plan(
         return Err(Refusal::of_parameters());
     }
     reserved::names(&tokens)?;
-    let plan = match session::recognise(&tokens, view.database)? {
+    let mut plan = match session::recognise(&tokens, view.database)? {
         Recognised::Statement => {
             let template = planner::plan(&tokens, view, catalog)?;
             let keep = template.is_reusable();
@@ -169,14 +169,15 @@ fn plan(
         Recognised::Ddl if !view.sql_mode.utf8_names => return Err(Refusal::of_encoded_name()),
         Recognised::Ddl => ddl::recognise(&tokens, view.database, catalog)?,
         Recognised::Prefixed { prefix, statement } => {
-            return prefixed(&tokens, prefix, statement, view, catalog).map(
-                |(plan, touches, waits)| (fixed(plan, touches, digest).waiting(waits), false),
-            );
+            let (mut plan, touches, waits) = prefixed(&tokens, prefix, statement, view, catalog)?;
+            note_assignments(&mut plan, &tokens);
+            return Ok((fixed(plan, touches, digest).waiting(waits), false));
         }
     };
     if let Some(query) = created_from(&plan).filter(|_| catalog.has_functions()) {
         check_create_select(&tokens.sql[query], view.sql_mode, catalog, view.database)?;
     }
+    note_assignments(&mut plan, &tokens);
     // DDL is never cached: a comment, which the digest ignores, may hold a sharding clause.
     let keep = digest.literals.is_empty() && matches!(plan, Plan::Session(_) | Plan::Single(_));
     // These hold byte ranges of the text.
@@ -189,6 +190,17 @@ fn plan(
             )
         );
     Ok((fixed(plan, AccessSet::default(), digest), keep))
+}
+
+/// Has the user variables read back that a statement assigns on a pooled connection, as the condition of a
+/// `SHOW` or a constant in an `EXPLAIN` may.
+fn note_assignments(plan: &mut Plan, tokens: &Tokens<'_>) {
+    if let Plan::Single(single) = plan {
+        single.traits.assigns_variables |= (1..tokens.len()).any(|at| {
+            tokens.kind(at - 1) == Some(TokenKind::UserVariable)
+                && tokens.kind(at) == Some(TokenKind::Assign)
+        });
+    }
 }
 
 /// The query of a CREATE TABLE .. SELECT.

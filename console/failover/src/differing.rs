@@ -1,5 +1,5 @@
-//! The replicas whose rows the last data check found to differ from their primary's, or that a manual
-//! repair may have changed. Their GTIDs do not show that, and only the operator can tell which server is right.
+//! The replicas whose rows differed from their primary's at their seeding or in the last data check, or that
+//! a manual repair may have changed. Their GTIDs do not show that, and only the operator can tell which server is right.
 
 use shardline_admin::server::place;
 use shardline_model::{

@@ -2,8 +2,10 @@
 //! of its data. MariaDB uses dump and load; MySQL uses the clone plugin.
 
 use crate::{
+    SupervisorError,
     blocked_copy::break_deadlocks,
     claim::{Claim, LOCK},
+    differing,
     gtid::{GtidHistory, INCOMPLETE_DOMAIN, INCOMPLETE_UUID},
     member::{Member, MemberError},
 };
@@ -25,8 +27,9 @@ use shardline_backup::{
     },
 };
 use shardline_binlog::Position;
+use shardline_meta_client::MetaClient;
 use shardline_model::{
-    catalog::{Catalog, ServerAddress},
+    catalog::{Catalog, ServerAddress, Shard},
     sql::{quote_identifier, quote_string},
 };
 use shardline_mysql::{account::endpoint, connection::Connection};
@@ -57,16 +60,17 @@ pub async fn needs_copy(primary: &mut Member, replica: &mut Member) -> Result<bo
         && primary.is_busy(USER_TABLES).await?)
 }
 
-/// Copies all data from `source` to the empty `target`, which gets later changes by replication.
-/// Takes as long as reading all rows.
+/// Copies all data from the shard's primary to the empty `target`, which gets later changes by
+/// replication. Takes as long as reading all rows.
 ///
 /// # Errors
 /// A server returns an error. The target is then unusable.
 pub async fn provision(
-    source: &ServerAddress,
+    shard: &Shard,
     mut target: Claim,
-    catalog: &Catalog,
+    meta: &MetaClient,
 ) -> Result<(), OperationError> {
+    let source = &shard.primary;
     let (from, to) = (place(source), place(&target.address));
     tracing::info!(from, to, "provisioning server from a full copy");
     let mut server = Server::connect(&from, source, &target.account).await?;
@@ -77,7 +81,7 @@ pub async fn provision(
     let primary = Member::new(source.clone(), target.account.clone());
     let copy = async {
         match target.dialect {
-            Dialect::Mariadb => load(server, source, target, catalog).await,
+            Dialect::Mariadb => load(server, shard, target, meta).await,
             Dialect::Mysql => clone(source, target).await,
         }
     };
@@ -134,20 +138,18 @@ async fn mark_incomplete(target: &mut Claim) -> Result<(), MemberError> {
 /// Provisions a MariaDB server: copies the accounts, then dumps and loads the data.
 async fn load(
     mut server: Server,
-    source: &ServerAddress,
+    shard: &Shard,
     mut target: Claim,
-    catalog: &Catalog,
+    meta: &MetaClient,
 ) -> Result<(), OperationError> {
+    let (source, catalog) = (&shard.primary, &Catalog::clone(&meta.catalog()));
     let state = "SELECT @@gtid_binlog_state";
     let before = server.texts(state).await?.concat().concat();
     copy_accounts(&mut server, &mut target).await?;
     let mut loader = open_loader(&target).await?;
     dump_time_zones(source, &target.account, &mut loader).await?;
     let dumped = dump(source, &target.account, catalog, &mut loader).await?;
-    // A refusal would leave the shard without a replica.
-    for table in differing_tables(&mut loader).await? {
-        tracing::warn!(server = place(&target.address), "{}", difference_note(&table));
-    }
+    verify(&mut loader, shard, &target.address, meta).await?;
     let DumpPosition::At(Position { file, offset }) = dumped else {
         return Err(OperationError::precondition("dialect", "cannot seed MariaDB from MySQL"));
     };
@@ -165,6 +167,25 @@ async fn load(
          SET GLOBAL gtid_slave_pos = {has}; END"
     );
     target.ask(&placed, BACK_MAX).await?;
+    Ok(())
+}
+
+/// Keeps a copy that differs from being promoted. A refusal would leave the shard without a replica.
+async fn verify(
+    loader: &mut Connection,
+    shard: &Shard,
+    target: &ServerAddress,
+    meta: &MetaClient,
+) -> Result<(), OperationError> {
+    let tables = differing_tables(loader).await?;
+    for table in &tables {
+        tracing::warn!(server = place(target), "{}", difference_note(table));
+    }
+    if !tables.is_empty()
+        && let Some(change) = differing::record(&meta.catalog(), shard, place(target), true)
+    {
+        meta.propose(change).await.map_err(SupervisorError::from)?;
+    }
     Ok(())
 }
 

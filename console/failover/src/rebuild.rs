@@ -271,7 +271,7 @@ impl Rebuild {
             replica.follow(&shard.primary, false).await?;
             return Ok(rebuilt("the primary's binary log"));
         }
-        provision(&shard.primary, replica, &supervisor.catalog()).await?;
+        provision(shard, replica, &supervisor.meta).await?;
         Ok(rebuilt("a copy of the primary"))
     }
 

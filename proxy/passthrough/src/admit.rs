@@ -4,6 +4,7 @@
 use crate::{Imports, SessionFacts, catalogs::Import, source_of};
 use shardline_error::SqlError;
 use shardline_model::{
+    catalog::{Catalog, Table},
     id::{Epoch, ShardId},
     import::{ImportRoute, Side},
 };
@@ -38,12 +39,31 @@ pub struct Request<'a> {
     pub session: SessionFacts<'a>,
     /// The epoch at which its transaction first reached a server.
     pub began: Option<Epoch>,
+    /// The tables that a shard's triggers use for it.
+    pub in_triggers: &'a [Arc<Table>],
     /// Whether its account has `SUPER`.
     pub is_super: bool,
     /// Whether the source's triggers are known to use no session state.
     pub has_plain_triggers: bool,
     /// Whether its account may see every table of a database.
     pub sees_all_of: &'a dyn Fn(&str) -> bool,
+}
+
+/// A statement that runs on the shards.
+#[derive(Clone, Copy)]
+pub struct ClusterStatement<'a> {
+    /// Its text.
+    pub sql: &'a [u8],
+    /// The catalog that it was planned with.
+    pub catalog: &'a Catalog,
+    /// Its session.
+    pub session: SessionFacts<'a>,
+    /// The epoch at which its transaction first reached a server.
+    pub began: Option<Epoch>,
+    /// Whether it may change rows.
+    pub writes: bool,
+    /// The databases that it uses, also through views, functions and triggers.
+    pub reached: &'a [&'a str],
 }
 
 /// The statements that the proxy implements, but that are about the source's schema.
@@ -103,7 +123,17 @@ impl Imports {
             Plan::Rewrite(..) | Plan::Refuse(_) => None,
             _ => match source_of(request.input.catalog) {
                 Some(source) => self.pass_rows(source, request, plan)?,
-                None => return self.admit_on_shards(request).map(|()| None),
+                None => {
+                    let Request { template, input, session, began, in_triggers, .. } = request;
+                    let touched = template.touched_databases().iter().map(|it| &**it);
+                    let reached =
+                        &Vec::from_iter(touched.chain(in_triggers.iter().map(|it| &*it.database)));
+                    let (sql, catalog, writes) =
+                        (input.sql, input.catalog, template.traits().writes);
+                    let statement =
+                        ClusterStatement { sql, catalog, session, began, writes, reached };
+                    return self.admit_on_shards(statement).map(|()| None);
+                }
             },
         };
         let Some(import) = import else { return Ok(None) };
@@ -148,26 +178,33 @@ impl Imports {
     }
 
     /// Checks a statement that was planned for the shards.
-    fn admit_on_shards(&self, request: Request<'_>) -> Result<(), Denial> {
-        let Request { template, input, session, began, .. } = request;
+    ///
+    /// # Errors
+    /// The statement must wait, or would use the cluster's copy while the source serves.
+    pub fn admit_on_shards(&self, statement: ClusterStatement<'_>) -> Result<(), Denial> {
+        let ClusterStatement { sql, catalog, session, began, writes, reached } = statement;
         if let Some(import) = session.branches.iter().find_map(|shard| self.of_source(*shard)) {
             return Err(Denial::Refused(needs_both_sides(&import.route, "transaction")));
         }
-        let NamedTables { tables: named, changes_sequence, .. } =
-            NamedTables::of(input.sql, &session.view).unwrap_or_default();
+        let NamedTables { tables: named, calls, changes_sequence, .. } =
+            NamedTables::of(sql, &session.view).unwrap_or_default();
         let (temporary, named): (Vec<_>, Vec<_>) =
             named.iter().partition(|table| (session.is_temporary)(table));
-        // These include the tables of functions and triggers, but also temporary ones.
-        let touched = template.touched_databases().iter().filter(|_| temporary.is_empty());
-        let databases = named.iter().map(|it| it.database.as_str()).chain(touched.map(|it| &**it));
-        for import in databases.filter_map(|database| self.of_database(database)) {
+        // A temporary table may be in an imported database. Then only a function shows another use of that.
+        let reached =
+            reached.iter().filter(|it| temporary.iter().all(|table| table.database != **it));
+        let functions = calls.iter().filter(|(database, name)| {
+            !temporary.is_empty()
+                && catalog.function(database, name).is_some_and(|it| !it.tables.is_empty())
+        });
+
+        let named = named.iter().map(|it| &*it.database).chain(functions.map(|it| &*it.0));
+        for import in named.chain(reached.copied()).filter_map(|it| self.of_database(it)) {
             import.check_hold(began)?;
             if import.route.is_passing() {
                 return Err(Denial::Refused(needs_both_sides(&import.route, "statement")));
             }
-            if import.route.serving == Side::Source
-                && (template.traits().writes || changes_sequence)
-            {
+            if import.route.serving == Side::Source && (writes || changes_sequence) {
                 return Err(Denial::Refused(SqlError::follows_source(import.route.id)));
             }
         }
@@ -194,6 +231,9 @@ impl Imports {
         {
             return Err(Denial::EventsPaused(route.id));
         }
+        let has_query = kind == SchemaStatement::Show
+            || matches!(plan, Plan::Ddl(ddl) if matches!(ddl.kind, DdlKind::CreateTableAs { .. }));
+        let names = || NamedTables::of(input.sql, &session.view).unwrap_or_default();
         match (route.serving, route.passes_through, kind) {
             (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
             // The source would list all that the import's account sees.
@@ -203,7 +243,9 @@ impl Imports {
                 return Ok(None);
             }
             (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
-            _ if !databases.iter().all(|database| route.has(database)) => {
+            _ if !databases.iter().all(|database| route.has(database))
+                || (has_query && import.lacks_any(&names(), &session.view, input.catalog)) =>
+            {
                 return Err(Denial::Refused(needs_both_sides(route, "statement")));
             }
             (.., SchemaStatement::ChangeProgram) if !request.is_super => {
@@ -223,6 +265,7 @@ impl Imports {
             traits: StatementTraits {
                 writes: !is_show,
                 returns_rows: is_show,
+                assigns_variables: has_query,
                 ..Default::default()
             },
             insert_id: InsertId::None,

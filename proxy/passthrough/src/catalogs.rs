@@ -83,6 +83,27 @@ impl Import {
         Self { route, since, on_source, without_triggers }
     }
 
+    /// Whether a statement names a table or a function in another database of the cluster. The source may
+    /// have an abandoned copy of it, even if the cluster has dropped its own.
+    pub(crate) fn lacks_any(
+        &self,
+        names: &NamedTables,
+        view: &SessionView<'_>,
+        cluster: &Catalog,
+    ) -> bool {
+        let tables = names.tables.iter().map(|it| (&it.database, &it.table));
+        let mut all = tables.chain(names.calls.iter().map(|it| (&it.0, &it.1)));
+        all.any(|(database, name)| {
+            // A name in the default database may also be a CTE or a built-in function.
+            self.lacks(database, cluster)
+                && (view.database != Some(database) || cluster.function(database, name).is_some())
+        })
+    }
+
+    fn lacks(&self, database: &str, cluster: &Catalog) -> bool {
+        !self.route.has(database) && cluster.databases.contains_key(database)
+    }
+
     /// Builds the source's catalog. It has all `named` tables, as the copy's schema may be behind.
     fn source_catalog(&self, base: Arc<Catalog>, named: &[TableName]) -> Catalog {
         let (shard, mut databases) = (self.route.source_id(), self.on_source.clone());
@@ -137,9 +158,9 @@ impl Imports {
     ) -> Option<Arc<Catalog>> {
         let mut passing = self.all.iter().filter(|import| import.route.is_passing()).peekable();
         passing.peek()?;
-        let NamedTables { tables, qualifiers, is_definition, .. } =
-            NamedTables::of(sql, &session.view)?;
-        if is_definition || tables.iter().any(session.is_temporary) {
+        let names = NamedTables::of(sql, &session.view)?;
+        let NamedTables { tables, qualifiers, strings, is_definition, .. } = &names;
+        if *is_definition || tables.iter().any(session.is_temporary) {
             return None;
         }
         // Other names are those of system tables, which the source has too, or of CTEs.
@@ -150,15 +171,21 @@ impl Imports {
             Some(first) => passing
                 .find(|import| import.route.has(&first.database))
                 .filter(|import| own.all(|table| import.route.has(&table.database))),
-            None => passing.find(|Import { route, .. }| {
-                // The qualifier may be that of a function.
+            None => passing.find(|import| {
+                // A qualifier may be that of a routine, and a string may select rows of a system table.
+                let strings = strings.iter().filter(|_| !tables.is_empty());
+                let is_about_other =
+                    qualifiers.iter().chain(strings).any(|it| import.lacks(it, base));
+                let route = &import.route;
                 qualifiers.iter().any(|name| route.has(name))
                     || session.branches.contains(&route.source_id())
                     || (session.writers.is_empty()
+                        && !is_about_other
                         && session.view.database.is_some_and(|name| route.has(name)))
             }),
         };
-        Some(Arc::new(import?.source_catalog(base.clone(), &tables)))
+        let import = import.filter(|import| !import.lacks_any(&names, &session.view, base))?;
+        Some(Arc::new(import.source_catalog(base.clone(), tables)))
     }
 
     /// Returns the catalog of the sessions that apply a source's changes, whose triggers have

@@ -7,12 +7,15 @@ use shardline_router::{
     assigned_system_variables, last_value_variable,
     lexer::{Lexer, SqlMode, TokenKind},
     named_tables::NamedTables,
+    utf8_literal,
     view::SessionView,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The longest name of a user variable.
 const VARIABLE_CHARS_MAX: usize = 64;
+/// The errors for a sequence that is not locked, is dropped, or has been replaced by a table.
+const NO_SEQUENCE: &str = "1100, 1146, 4089, 4091";
 /// The forms of `SET` that change the session, but name no variable.
 const OTHER_SETTINGS: [&str; 5] = ["names", "character", "charset", "transaction", "role"];
 
@@ -157,7 +160,7 @@ impl TriggerEffects {
         }));
         (!statements.is_empty()).then(|| {
             format!(
-                "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR SQLEXCEPTION BEGIN END; {statements}END"
+                "BEGIN NOT ATOMIC DECLARE CONTINUE HANDLER FOR {NO_SEQUENCE} BEGIN END; {statements}END"
             )
         })
     }
@@ -177,8 +180,7 @@ pub fn triggers_query(databases: &[String]) -> String {
 
 /// Literals for any SQL mode; `None` if there are none. No name has a character above U+FFFF.
 fn literals<'n>(names: impl IntoIterator<Item = &'n String>) -> Option<String> {
-    let hex = |name: &String| String::from_iter(name.bytes().map(|byte| format!("{byte:02x}")));
     let names = names.into_iter().filter(|name| name.chars().all(|it| it.len_utf8() < 4));
-    let literals = Vec::from_iter(names.map(|name| format!("_utf8mb4 X'{}'", hex(name))));
+    let literals = Vec::from_iter(names.map(utf8_literal));
     (!literals.is_empty()).then(|| literals.join(","))
 }

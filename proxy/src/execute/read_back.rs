@@ -439,7 +439,10 @@ impl Executor {
         sql: &[u8],
     ) -> Result<(), Failure> {
         let read = self.read_back_variables(connection, sql).await;
-        read.map_err(|_| ClientLost::StateLost.into())
+        read.map_err(|failure| {
+            tracing::warn!(?failure, "closing a session whose variables cannot be read back");
+            ClientLost::StateLost.into()
+        })
     }
 
     /// Reads back the variables that a statement assigned before it failed, as a server keeps them.

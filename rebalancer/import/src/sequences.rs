@@ -9,6 +9,7 @@ const MISSING: u16 = 1146;
 /// of cycles.
 type State = [String; 8];
 
+/// `None` if the sequence is gone. A row that is not all integers is of a table that has taken its name.
 async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
     match server.texts(&format!("SELECT * FROM {}", name.quoted())).await {
         Err(error) if error.code() == Some(MISSING) => Ok(None),

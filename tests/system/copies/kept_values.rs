@@ -2,7 +2,7 @@
 
 mod slow {
     use crate::{
-        durability::restarted_history::wait_until_archived,
+        durability::{restarted_history::wait_until_archived, server_dump::purge_first_binlog},
         operations::{ends_with, json, shardline},
     };
     use anyhow::{Context, Result};
@@ -150,6 +150,34 @@ mod slow {
         let said = String::from_utf8(shardline(&cluster, &repair).await?.stdout)?;
         assert!(said.contains("cannot be copied exactly"), "{said}");
         assert_eq!(sql::value(&mut shard, "SELECT COUNT(*) FROM d.stale").await?, "0");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_data_check_compares_them_between_broadcast_copies() -> Result<()> {
+        let (cluster, _client) = start_with("BROADCAST").await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+        let rebuild = "ALTER TABLE d.stale FORCE, ALGORITHM=COPY";
+        sql::run(&mut cluster.connect_shard("s1").await?, &[rebuild]).await?;
+
+        let said = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+        assert_eq!(named_tables(&said), ["stale"], "{said}");
+        ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s1"]).await?;
+        let mut shard = cluster.connect_shard("s2").await?;
+        assert_eq!(sql::value(&mut shard, "SELECT kept FROM d.stale").await?, "0");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_replica_that_lacks_them_is_not_promoted() -> Result<()> {
+        let (cluster, _client) = start_with("SINGLE ON s1").await?;
+        purge_first_binlog(&cluster).await?;
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+
+        let refusal = ends_with(&cluster, 5, &["shard", "switchover", "s1", "--yes"]).await?;
+        assert!(refusal.contains("may differ from the primary's"), "{refusal}");
+        let said = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+        assert!(named_tables(&said).contains(&"stale"), "{said}");
         Ok(())
     }
 

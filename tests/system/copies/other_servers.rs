@@ -21,8 +21,10 @@ mod slow {
         let source = UpCluster::start(&ONE_SHARD, None).await?;
         let setup = [
             "CREATE DATABASE d COLLATE utf8mb4_general_ci",
-            "CREATE TABLE d.t (id INT PRIMARY KEY, v TIME(6), g INT AS (id + 1) STORED)",
-            "INSERT INTO d.t (id, v) VALUES (1, '838:59:59.999999')",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, v TIME(6), g INT AS (id + 1) STORED, f DOUBLE)",
+            "INSERT INTO d.t (id, v, f) VALUES (1, '838:59:59.999999', 1.234)",
+            // Neither the generated column nor these digits explain the difference.
+            "ALTER TABLE d.t MODIFY f DOUBLE(8,2)",
         ];
         sql::run(&mut source.connect().await?, &setup).await?;
         let place = source.dir().join("kept").display().to_string();

@@ -52,7 +52,7 @@ pub(crate) mod restarted_history;
 mod restore;
 mod saved_rows;
 mod server_defaults;
-mod server_dump;
+pub(crate) mod server_dump;
 mod server_environment;
 mod settings;
 mod shard_removal;

@@ -98,9 +98,8 @@ async fn point_in_time_recovery_is_exact() -> Result<()> {
     hostile.assert_stale_views_recover(&recovered.options()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_seeded_replica_is_exact() -> Result<()> {
-    let (cluster, mut hostile, extras) = start().await?;
+/// Makes a new replica of s1 need a copy.
+pub(crate) async fn purge_first_binlog(cluster: &UpCluster) -> Result<()> {
     wait::until("the first binary log is purged", HANG, || async {
         let mut shard = cluster.connect_shard("s1").await?;
         let purge = [
@@ -112,7 +111,13 @@ async fn a_seeded_replica_is_exact() -> Result<()> {
         ensure!(!sql::rows(&mut shard, "SHOW BINARY LOGS").await?[0][0].ends_with(".000001"));
         Ok(())
     })
-    .await?;
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seeded_replica_is_exact() -> Result<()> {
+    let (mut cluster, mut hostile, extras) = start().await?;
+    purge_first_binlog(&cluster).await?;
     let options = cluster.options();
     let add = ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]);
     tokio::try_join!(add, hostile.write(&options))?;
@@ -123,7 +128,12 @@ async fn a_seeded_replica_is_exact() -> Result<()> {
         let events = sql::rows(&mut source, &format!("SHOW BINLOG EVENTS IN '{}'", log[0])).await?;
         ensure!(!events.concat().concat().contains("before_table"));
     }
-    let switch = || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--yes"]);
+    // Only the empty geometry of `d.t` cannot be written. Such a replica must be named.
+    let said = cluster.process().log_text();
+    let differing = said.matches("has other values than the original").count();
+    ensure!(differing == usize::from(!shardline_tests::server::is_mysql()), "{said}");
+    let switch =
+        || ends_with(&cluster, 0, &["shard", "switchover", "s1", "--to", "s1-r1", "--yes"]);
     wait::until("the replica is promoted", HANG, switch).await?;
 
     check(&hostile, &cluster, &extras).await?;

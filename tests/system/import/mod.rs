@@ -1,6 +1,7 @@
 //! Tests online imports from real servers, with the `shardline import` command.
 
 mod accounts;
+mod both_sides;
 mod last_copy;
 mod legacy_objects;
 mod life;

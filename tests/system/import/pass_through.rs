@@ -192,6 +192,34 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn schema_statements_assign_variables_of_their_own_session() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (n INT PRIMARY KEY)",
+                "CREATE FUNCTION shop.sets(n INT) RETURNS INT DETERMINISTIC RETURN @v := n",
+            ])
+            .await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let (mut client, mut other) = tokio::try_join!(cluster.connect(), cluster.connect())?;
+
+        for (statement, value) in [
+            ("CREATE TABLE shop.a (PRIMARY KEY (n)) SELECT @v := 1 AS n", "1"),
+            ("CREATE TABLE shop.b (PRIMARY KEY (n)) SELECT shop.sets(2) AS n", "2"),
+            ("SHOW TABLES FROM shop WHERE (@v := 3) > 0", "3"),
+            ("SHOW VARIABLES WHERE (@v := 4) = 0", "4"),
+        ] {
+            sql::run(&mut client, &[statement]).await?;
+            for read in ["SELECT IFNULL(@v, 0)", "SELECT IFNULL(@v, 0) + COUNT(*) FROM shop.t"] {
+                assert_eq!(sql::value(&mut other, read).await?, "0", "{statement}");
+                assert_eq!(sql::value(&mut client, read).await?, value, "{statement}");
+            }
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn triggers_use_the_state_of_the_writing_session() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         source

@@ -3,6 +3,7 @@
 
 use super::{
     manifest::TableEntry,
+    progress::Progress,
     row_values::{split_generated, values},
     store::StoredBackup,
 };
@@ -12,15 +13,23 @@ use shardline_syntax::ddl::DeferredScales;
 use std::sync::Arc;
 
 /// Returns for each table of the backup whether it has such a value.
-pub(super) async fn find(kept: &Arc<StoredBackup>) -> Result<Vec<bool>, OperationError> {
-    let kept = kept.clone();
-    let read = move || kept.manifest.tables.iter().map(|table| are_in(&kept, table)).collect();
+pub(super) async fn find(
+    kept: &Arc<StoredBackup>,
+    progress: &Arc<Progress>,
+) -> Result<Vec<bool>, OperationError> {
+    let (kept, progress) = (kept.clone(), progress.clone());
+    let read =
+        move || kept.manifest.tables.iter().map(|table| are_in(&kept, table, &progress)).collect();
     let read = tokio::task::spawn_blocking(read).await;
     read.map_err(|error| OperationError::failed("files", error.to_string()))?
 }
 
 /// Reads the table's files only if it has such a column.
-fn are_in(kept: &StoredBackup, table: &TableEntry) -> Result<bool, OperationError> {
+fn are_in(
+    kept: &StoredBackup,
+    table: &TableEntry,
+    progress: &Progress,
+) -> Result<bool, OperationError> {
     let columns = table.definition().fixed_scale_columns().into_iter().filter_map(|column| {
         Some((table.columns.iter().position(|name| *name == column.name)?, column))
     });
@@ -31,6 +40,7 @@ fn are_in(kept: &StoredBackup, table: &TableEntry) -> Result<bool, OperationErro
     }
 
     for part in &table.parts {
+        progress.check()?;
         let damaged =
             |error| OperationError::precondition("damaged", format!("{}: {error}", part.file));
         let mut reader = kept.read(part).map_err(damaged)?;

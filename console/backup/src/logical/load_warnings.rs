@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 /// ER_WARN_DATA_OUT_OF_RANGE.
 const OUT_OF_RANGE: &str = "1264";
 
-/// The columns with a value out of range; `None` until there is any warning.
+/// The columns with a value out of range. `None` stands for any other warning.
 #[derive(Default)]
-pub(super) struct LoadWarnings(Mutex<Option<BTreeSet<String>>>);
+pub(super) struct LoadWarnings(Mutex<BTreeSet<Option<String>>>);
 
 impl LoadWarnings {
     /// Adds the rows of `SHOW WARNINGS`.
@@ -23,12 +23,21 @@ impl LoadWarnings {
                 }
                 _ => None,
             };
-            self.0.lock().get_or_insert_default().extend(column.map(|it| it.0.to_owned()));
+            self.0.lock().insert(column.map(|it| it.0.to_owned()));
         }
     }
 
     pub(super) fn is_any(&self) -> bool {
-        self.0.lock().is_some()
+        !self.0.lock().is_empty()
+    }
+
+    /// Whether the servers have changed nothing but the table's `FLOAT(m,d)` and `DOUBLE(m,d)` values.
+    pub(super) fn concern_only_fixed_scales(&self, entry: &TableEntry) -> bool {
+        let scaled = entry.definition().fixed_scale_columns();
+        let may_differ = |name: &String| {
+            scaled.iter().any(|it| it.name == *name) || !entry.columns.contains(name)
+        };
+        self.0.lock().iter().all(|column| column.as_ref().is_some_and(may_differ))
     }
 
     /// Returns a written column of the table for which a value was out of range.

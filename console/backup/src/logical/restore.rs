@@ -227,7 +227,7 @@ async fn load_tables(
 ) -> Result<Vec<String>, OperationError> {
     progress.begin("creating tables", 0);
     let (catalog, mut alters) = (target.catalog().await?, Vec::new());
-    let have_hidden_digits = hidden_digits::find(kept).await?;
+    let have_hidden_digits = hidden_digits::find(kept, progress).await?;
     for (entry, has_hidden_digits) in entries.iter_mut().zip(&have_hidden_digits) {
         let rule = catalog.rule_for(&entry.database, &entry.name).map(|rule| &rule.clause);
         if entry.clause.is_none() && rule.is_none() {
@@ -325,9 +325,10 @@ async fn load_tables(
         let one =
             Manifest { format: kept.manifest.format, tables: vec![entry], ..Manifest::default() };
         if !compare(&one, target, workers, progress).await?.is_empty() {
-            notes.push(match have_hidden_digits[at] {
+            let (entry, warnings) = (&one.tables[0], &loaded.warnings);
+            notes.push(match have_hidden_digits[at] && warnings.concern_only_fixed_scales(entry) {
                 true => hidden_digits::note(&name),
-                false => loaded.warnings.explain_difference(&one.tables[0], &name)?,
+                false => warnings.explain_difference(entry, &name)?,
             });
         }
     }

@@ -311,14 +311,8 @@ impl<S: Sink> RowWriter<'_, S> {
             by_zone.entry(zone).or_default().push(row);
         }
         for (zone, rows) in by_zone {
-            // Refusing would leave the shard without a replica, or the archive without a dump.
-            if zone.is_none() {
-                tracing::warn!(
-                    table = self.schema.qualified(),
-                    rows = rows.len(),
-                    "no time zone gives the stored generated values; the copy computes them in UTC"
-                );
-            }
+            // Refusing would leave the shard without a replica, or the archive without a dump. The
+            // checksum names the table.
             let settings = zone.unwrap_or_default();
             if settings.zone == "SYSTEM" {
                 self.require_system_zone().await?;

@@ -179,6 +179,7 @@ impl Subject {
     }
 
     /// Returns the comparisons in the order in which they must run; none if the subject is gone.
+    /// `stored` names the stored generated columns of a broadcast table.
     ///
     /// # Errors
     /// Why the subject cannot be checked now.
@@ -186,6 +187,7 @@ impl Subject {
         &self,
         catalog: &Catalog,
         authority: &Authority,
+        stored: &[String],
     ) -> Result<Vec<Comparison>, String> {
         let Some(table) = &self.table(catalog) else {
             let Self::SavedRows(loaded) = self else { return Ok(Vec::new()) };
@@ -204,15 +206,19 @@ impl Subject {
             // A table without a key has never moved.
             Self::Ownership(_) => Some(planner.ownership(table).unwrap_or_default()),
             Self::Broadcast(_) if table.kind != TableKind::Broadcast => return Ok(Vec::new()),
-            Self::Broadcast(_) => planner.broadcast(table),
+            Self::Broadcast(_) => planner.broadcast(table, stored),
             Self::Recycled(id) => catalog.recycled(*id).map(|entry| {
                 let mut then = catalog.clone();
                 then.shards.retain(|id, _| entry.shards.contains(id));
                 then.groups.extend(entry.group.iter().map(|it| (it.id, it.clone())));
                 let planner = Planner { catalog: &then, authority };
                 let is_broadcast = table.kind == TableKind::Broadcast;
-                if is_broadcast { planner.broadcast(table) } else { planner.ownership(table) }
-                    .unwrap_or_default()
+                if is_broadcast {
+                    planner.broadcast(table, stored)
+                } else {
+                    planner.ownership(table)
+                }
+                .unwrap_or_default()
             }),
             Self::GlobalIndex(id) => {
                 let index = catalog.global_indexes.get(id);
@@ -251,14 +257,15 @@ fn row_key(table: &Table) -> Option<Vec<Value>> {
     )
 }
 
-/// A hash of the values that the copies of a row must share.
-fn row_digest(table: &Table) -> Value {
-    let local = table.generated_columns().filter(|(it, expression)| {
-        table.reads_time_zone(&it.name, expression)
-            && !VOLATILE.iter().any(|call| expression.contains(call))
+/// A hash of the values that the copies of a row must share, with these `stored` generated columns.
+fn row_digest(table: &Table, stored: &[String]) -> Value {
+    let generated = table.generated_columns().filter(|(it, expression)| {
+        stored.contains(&it.name)
+            || (table.reads_time_zone(&it.name, expression)
+                && !VOLATILE.iter().any(|call| expression.contains(call)))
     });
     let written = table.columns.iter().filter(|it| !it.generated);
-    Value::digest(&Vec::from_iter(written.chain(local.map(|it| it.0)).map(Value::of)))
+    Value::digest(&Vec::from_iter(written.chain(generated.map(|it| it.0)).map(Value::of)))
 }
 
 struct Planner<'a> {
@@ -340,7 +347,7 @@ impl Planner<'_> {
     /// Each saved row must be on its current owner, or in every broadcast copy.
     fn saved_rows(&self, table: &Table, loaded: &LoadedRows) -> Option<Vec<Comparison>> {
         let key = row_key(table)?;
-        let side = self.side(table, [key.clone(), vec![row_digest(table)]].concat())?;
+        let side = self.side(table, [key.clone(), vec![row_digest(table, &[])]].concat())?;
         let (staging, shard) = (loaded.qualified(), loaded.shard);
         let unique = self.catalog.global_indexes_of(table.id).filter(|it| it.unique).map(|index| {
             let parts = index.entry(table, "")?.into_iter().take(index.columns.len());
@@ -401,7 +408,10 @@ impl Planner<'_> {
             if self.catalog.global_indexes.contains_key(&table.id) {
                 Repair::DeleteEntry
             } else {
-                Repair::DeleteDuplicate { digest: row_digest(table), chosen: self.authority.chosen }
+                Repair::DeleteDuplicate {
+                    digest: row_digest(table, &[]),
+                    chosen: self.authority.chosen,
+                }
             }
         });
         deletes
@@ -450,9 +460,9 @@ impl Planner<'_> {
 
     /// Compares each copy with the first. The trusted copies come first, since the others have one
     /// right answer only if those agree.
-    fn broadcast(&self, table: &Table) -> Option<Vec<Comparison>> {
+    fn broadcast(&self, table: &Table, stored: &[String]) -> Option<Vec<Comparison>> {
         let (key, copies) = (row_key(table)?, self.copies());
-        let whole = [key.clone(), vec![row_digest(table)]].concat();
+        let whole = [key.clone(), vec![row_digest(table, stored)]].concat();
         let compare = |from: ShardId, to: ShardId, values: &[Value], verb: &str, repair| {
             let side = self.side(table, values.to_vec())?;
             Some(Comparison {

@@ -14,7 +14,7 @@ use shardline_admin::{
     error::OperationError,
     server::{Server, number},
 };
-use shardline_backup::server_dump::RowSelection;
+use shardline_backup::{logical::session::Session, server_dump::RowSelection};
 use shardline_failover::{Supervisor, saved_rows::UnsavedRows};
 use shardline_model::{
     catalog::{Catalog, Shard, Table},
@@ -49,6 +49,8 @@ pub(super) struct Scan<'a> {
     pub(super) catalog: Catalog,
     subject: &'a Subject,
     authority: &'a Authority,
+    /// The result of [`stored_generated_columns`].
+    stored: Vec<String>,
     comparisons: Vec<Comparison>,
     saved: &'a SavedSelections,
     /// Whether saved rows must pass MariaDB's CHECK constraints, because one is newer than they are.
@@ -92,6 +94,29 @@ impl<'a> Connections<'a> {
     }
 }
 
+/// Names the stored generated columns of a broadcast table. The catalog does not tell them from virtual ones.
+async fn stored_generated_columns(
+    control: &ControlPlane,
+    catalog: &Catalog,
+    subject: &Subject,
+    authority: &Authority,
+) -> Result<Vec<String>, OperationError> {
+    let is_broadcast = matches!(subject, Subject::Broadcast(_));
+    let table =
+        subject.table(catalog).filter(|it| is_broadcast && it.generated_columns().next().is_some());
+    let shard =
+        catalog.shards.values().find(|it| authority.trusts(it.id) && !catalog.is_joining(it.id));
+    let Some((table, shard)) = table.zip(shard) else { return Ok(Vec::new()) };
+
+    let mut server = Session::on_server(&shard.primary, &control.account).await?;
+    let schema = server.read_table(&table.database, &table.name).await?;
+    Ok(schema
+        .stored_columns()
+        .filter(|it| !it.expression.is_empty())
+        .map(|it| it.name.clone())
+        .collect())
+}
+
 /// Checks a subject, and adds the results to `report`.
 pub(super) async fn check(
     control: &ControlPlane,
@@ -102,7 +127,11 @@ pub(super) async fn check(
     report: &mut ObjectReport,
 ) {
     let catalog = control.catalog();
-    let comparisons = match subject.plan(&catalog, authority) {
+    let stored = match stored_generated_columns(control, &catalog, subject, authority).await {
+        Ok(stored) => stored,
+        Err(error) => return report.set_error(&error.message),
+    };
+    let comparisons = match subject.plan(&catalog, authority, &stored) {
         Ok(comparisons) => comparisons,
         Err(reason) => return report.set_error(&reason),
     };
@@ -113,6 +142,7 @@ pub(super) async fn check(
         catalog,
         subject,
         authority,
+        stored,
         comparisons,
         saved,
         indexes: Default::default(),
@@ -199,7 +229,9 @@ impl Scan<'_> {
     pub(super) fn require_current(&self, comparison: &Comparison) -> Result<(), OperationError> {
         let changed = |reason| OperationError::precondition("changed_meanwhile", reason);
         let now = self.control.meta.catalog();
-        if self.subject.plan(&now, self.authority).map_err(changed)? != self.comparisons {
+        if self.subject.plan(&now, self.authority, &self.stored).map_err(changed)?
+            != self.comparisons
+        {
             return Err(changed("the table was altered or moved during the check".to_owned()));
         }
         let marks = lost_commits::marked(&now);

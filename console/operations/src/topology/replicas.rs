@@ -297,7 +297,7 @@ impl Topology {
                 || !primary.can_seed_from_log().await?
             {
                 let target = self.claim(shard, address).await?;
-                provision(&shard.primary, target, &self.control.catalog()).await?;
+                provision(shard, target, &self.control.meta).await?;
             }
         } else if reuses_id {
             let message = format!(

@@ -18,14 +18,14 @@ use shardline_model::{
 };
 use shardline_passthrough::{
     SessionFacts,
-    admit::{Denial, Request},
+    admit::{ClusterStatement, Denial, Request},
     hold,
     locks::{self, SourceLock},
     sampler::{self, Sample},
     source_of,
 };
 use shardline_router::{
-    plan::{LockedTable, Plan, SessionStatement, TableName},
+    plan::{LockedTable, Plan, Rewrite, SessionStatement, Single, TableName, Target},
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
 };
@@ -112,9 +112,20 @@ pub(super) fn admit(
     let triggers =
         source_of(input.catalog).and_then(|it| source_triggers::known(&session.exec, it));
     let has_plain_triggers = triggers.is_some_and(|it| it.are_none());
+    let effects =
+        template.traits().writes.then(|| session.effects(template, input.sql, input.catalog));
+    let in_triggers = effects.flatten().map_or(&[][..], |it| &it.related);
     let route = with_facts(session, |session| {
-        let request =
-            Request { template, input, session, began, is_super, has_plain_triggers, sees_all_of };
+        let request = Request {
+            template,
+            input,
+            session,
+            began,
+            in_triggers,
+            is_super,
+            has_plain_triggers,
+            sees_all_of,
+        };
         imports.admit(request, plan)
     });
     let route = match route {
@@ -128,13 +139,24 @@ pub(super) fn admit(
     Ok(route.is_some())
 }
 
-/// Lets a write that passes through give the source's triggers its session's state.
+/// Lets a write that passes through give the source's triggers its session's state, and a schema
+/// statement give it to the functions that it calls.
 #[cold]
 pub(super) async fn read_triggers(
     exec: &mut Executor,
-    plan: &Plan,
+    (plan, sql): (&Plan, &[u8]),
     catalog: &Catalog,
 ) -> Result<(), Failure> {
+    // Such a statement was planned for the cluster.
+    if let Plan::Single(Single { target: Target::Shard(source), traits, .. }) = plan
+        && source.is_import_source()
+        && source_of(catalog).is_none()
+        && traits.assigns_variables
+    {
+        exec.source_triggers = source_triggers::read_called(exec, *source, catalog, sql).await?;
+        return Ok(());
+    }
+
     let is_read_back = match plan {
         Plan::Single(single) => single.traits.writes && single.traits.assigns_variables,
         Plan::Write(write) => write.load.as_ref().is_some_and(|load| load.assigns_variables),
@@ -171,7 +193,7 @@ fn sample(session: &Session, route: &ImportRoute, template: &Template, input: &B
 #[cold]
 pub(super) fn enter(
     session: &mut Session,
-    catalog: &Catalog,
+    (sql, catalog): (&[u8], &Catalog),
     plan: &mut Result<AnnotatedPlan, PlanObstacle>,
 ) {
     let is_lasting = match plan {
@@ -194,7 +216,24 @@ pub(super) fn enter(
         return;
     }
     let shared = &session.exec.shared;
-    match shared.pass_through.imports(catalog, &shared.pools).admit_unplanned(began(session)) {
+    let (imports, began) = (shared.pass_through.imports(catalog, &shared.pools), began(session));
+    let mut admitted = imports.admit_unplanned(began);
+    // Each of its rows would pass through, after the proxy had fired the source's triggers too.
+    if matches!(plan, Err(PlanObstacle::Rewrite(Rewrite::RowByRow, _)))
+        && source_of(catalog).is_none()
+    {
+        admitted = admitted.and(with_facts(session, |session| {
+            imports.admit_on_shards(ClusterStatement {
+                sql,
+                catalog,
+                session,
+                began,
+                writes: true,
+                reached: &[],
+            })
+        }));
+    }
+    match admitted {
         // No shard has this id, so data moves ignore the entry. It ends with the command.
         Ok(()) => session.enter_shard(ShardId(0), catalog.epoch),
         Err(denial) => *plan = Err(obstacle(denial)),

@@ -150,7 +150,7 @@ impl Session {
         let mut plan = self.plan(statement, known, &catalog);
         if !matches!(plan, Ok(AnnotatedPlan { plan: Plan::Single(_), .. })) && catalog.has_imports()
         {
-            import::enter(self, &catalog, &mut plan);
+            import::enter(self, (statement.sql, &catalog), &mut plan);
         }
         let about_last = matches!(
             &plan,
@@ -206,7 +206,8 @@ impl Session {
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
         if catalog.has_imports() {
-            Box::pin(import::read_triggers(&mut self.exec, &noted.plan, &catalog)).await?;
+            Box::pin(import::read_triggers(&mut self.exec, (&noted.plan, statement.sql), &catalog))
+                .await?;
         }
         if compensated_rows::may_exist(&self.exec) {
             Box::pin(compensated_rows::wait(&mut self.exec, &noted, &catalog)).await?;

@@ -1,0 +1,104 @@
+//! While an import passes statements through, none uses the cluster's copy of the imported database, or the
+//! source's copy of another one.
+
+mod slow {
+    use crate::import::cluster;
+    use anyhow::Result;
+    use shardline_tests::{import::Source, sql};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_source_never_answers_for_another_database_of_the_cluster() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let mut client = cluster.connect().await?;
+        let ledger = [
+            "CREATE DATABASE ledger",
+            "CREATE TABLE ledger.t (n INT PRIMARY KEY)",
+            "CREATE FUNCTION ledger.total() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM t)",
+        ];
+        sql::run(&mut client, &ledger).await?;
+        sql::run(&mut client, &["CREATE PROCEDURE ledger.pay() INSERT INTO t VALUES (2)"]).await?;
+        source.run(&ledger).await?;
+        source
+            .run(&[
+                "CREATE PROCEDURE ledger.pay() INSERT INTO t VALUES (1)",
+                "CREATE TABLE ledger.dropped (n INT PRIMARY KEY)",
+                "CREATE FUNCTION ledger.gone() RETURNS INT DETERMINISTIC RETURN 1",
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (n INT PRIMARY KEY)",
+            ])
+            .await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+
+        sql::run(&mut client, &["USE shop", "CALL ledger.pay"]).await?;
+        for (query, expected) in [
+            ("SELECT n FROM ledger.t", "2"),
+            ("SELECT ledger.total()", "1"),
+            ("SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'ledger'", "1"),
+        ] {
+            assert_eq!(sql::value(&mut client, query).await?, expected, "{query}");
+        }
+        assert_eq!(sql::error_of(&mut client, "SELECT * FROM ledger.dropped").await?, 1146);
+        assert_eq!(sql::error_of(&mut client, "SELECT ledger.gone()").await?, 1305);
+
+        sql::run(&mut client, &["USE ledger"]).await?;
+        for statement in [
+            "INSERT INTO shop.t VALUES (total())",
+            "SELECT ledger.total() FROM shop.t",
+            "CREATE TABLE shop.u (PRIMARY KEY (n)) SELECT total() AS n",
+        ] {
+            assert_eq!(sql::error_of(&mut client, statement).await?, 1235, "{statement}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_cluster_never_uses_its_copy_or_fires_its_triggers() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (n INT PRIMARY KEY, who TEXT)",
+                "CREATE TABLE shop.log (n INT PRIMARY KEY)",
+                "CREATE TRIGGER shop.fee BEFORE INSERT ON shop.t FOR EACH ROW \
+                 SET NEW.n = NEW.n - 2, NEW.who = @who",
+                "CREATE FUNCTION shop.total() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM t)",
+            ])
+            .await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let mut client = cluster.connect().await?;
+        let mut setup = vec![
+            "CREATE DATABASE stage".to_owned(),
+            "CREATE TEMPORARY TABLE shop.own (n INT)".to_owned(),
+            "INSERT INTO shop.own VALUES (100)".to_owned(),
+        ];
+        let mut refused = vec![
+            "INSERT INTO shop.t (n) SELECT n FROM shop.own".to_owned(),
+            "SELECT shop.total() FROM shop.own".to_owned(),
+        ];
+        for (table, layout) in
+            [("a", "SINGLE ON s1"), ("b", "SINGLE ON s2"), ("c", "SHARD BY HASH (n)")]
+        {
+            setup.extend([
+                format!("CREATE TABLE stage.{table} (n INT PRIMARY KEY) {layout}"),
+                format!("INSERT INTO stage.{table} VALUES (100)"),
+                format!(
+                    "CREATE TRIGGER stage.{table} AFTER INSERT ON stage.{table} FOR EACH ROW \
+                     INSERT INTO shop.log VALUES (NEW.n)"
+                ),
+            ]);
+            refused.extend([
+                format!("INSERT INTO shop.t (n) SELECT n FROM stage.{table}"),
+                format!("INSERT INTO stage.{table} VALUES (1)"),
+            ]);
+        }
+        sql::run(&mut client, &setup).await?;
+
+        for statement in refused {
+            assert_eq!(sql::error_of(&mut client, &statement).await?, 1235, "{statement}");
+        }
+        let count = "SELECT (SELECT COUNT(*) FROM shop.t) + (SELECT COUNT(*) FROM shop.log)";
+        assert_eq!(sql::value(&mut client, count).await?, "0");
+        import.json("verify 1").await?;
+        Ok(())
+    }
+}
