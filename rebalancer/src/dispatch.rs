@@ -20,6 +20,9 @@ use std::{mem, sync::Arc};
 
 /// After this many bytes of changes, reading waits until the workers have applied them.
 const QUEUED_BYTES_MAX: usize = 32 << 20;
+/// How many workers write the chunks of one table. InnoDB splits one page of an index at a time, so more
+/// writers only spin on its latch.
+const WRITERS_PER_TABLE: usize = 2;
 
 /// Runs until the stream or a worker fails.
 pub(crate) async fn dispatch(
@@ -45,7 +48,7 @@ async fn read(
 ) -> Result<(), MoveError> {
     let names = router.names();
     let wanted = move |table: &TableMap| is_wanted(&names, table);
-    let (mut is_copying, mut next_worker) = (false, 0);
+    let (mut is_copying, mut turn) = (false, 0);
     // The end of the last whole transaction, from which a restart would read.
     let mut reached = run.applied();
     let mut queued_bytes = 0;
@@ -78,9 +81,9 @@ async fn read(
             let number = run.begin_chunk(&position, &chunk);
             let ChunkRows { table, groups: rows, permit, .. } = chunk;
             if !rows.is_empty() {
-                next_worker += 1;
+                turn = (turn + 1) % WRITERS_PER_TABLE;
                 let work = ApplyWork::Rows { number, table, rows, permit };
-                applier.send(next_worker, work).await;
+                applier.send(table * WRITERS_PER_TABLE + turn, work).await;
             }
         }
         let used = routed.lanes.iter().filter(|ops| !ops.is_empty()).count();

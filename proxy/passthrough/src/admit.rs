@@ -4,14 +4,17 @@
 use crate::{Imports, SessionFacts, catalogs::Import, source_of};
 use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::Catalog,
     id::{Epoch, ShardId},
     import::{ImportRoute, Side},
 };
 use shardline_router::{
     lexer::Lexer,
     named_tables::NamedTables,
-    plan::{DdlKind, InsertId, Plan, SessionStatement, ShardSql, Single, StatementTraits, Target},
+    plan::{
+        DdlKind, InsertId, Plan, SessionStatement, ShardSql, Single, StatementTraits, Target,
+        WriteEffects,
+    },
     privileges::{PrivilegeRequirement, required_privileges},
     template::{BindInput, Template},
 };
@@ -39,8 +42,8 @@ pub struct Request<'a> {
     pub session: SessionFacts<'a>,
     /// The epoch at which its transaction first reached a server.
     pub began: Option<Epoch>,
-    /// The tables that a shard's triggers use for it.
-    pub in_triggers: &'a [Arc<Table>],
+    /// Its triggers and foreign keys, if it is a write that has any.
+    pub effects: Option<&'a WriteEffects>,
     /// Whether its account has `SUPER`.
     pub is_super: bool,
     /// Whether the source's triggers are known to use no session state.
@@ -124,10 +127,12 @@ impl Imports {
             _ => match source_of(request.input.catalog) {
                 Some(source) => self.pass_rows(source, request, plan)?,
                 None => {
-                    let Request { template, input, session, began, in_triggers, .. } = request;
+                    let Request { template, input, session, began, effects, .. } = request;
+                    let in_triggers =
+                        effects.iter().flat_map(|it| it.related.iter().chain(&it.colocated));
                     let touched = template.touched_databases().iter().map(|it| &**it);
                     let reached =
-                        &Vec::from_iter(touched.chain(in_triggers.iter().map(|it| &*it.database)));
+                        &Vec::from_iter(touched.chain(in_triggers.map(|it| &*it.database)));
                     let (sql, catalog, writes) =
                         (input.sql, input.catalog, template.traits().writes);
                     let statement =
@@ -233,6 +238,9 @@ impl Imports {
         }
         let has_query = kind == SchemaStatement::Show
             || matches!(plan, Plan::Ddl(ddl) if matches!(ddl.kind, DdlKind::CreateTableAs { .. }));
+        // The proxy runs a procedure, and routes each of its statements.
+        let is_routine = matches!(plan, Plan::Session(SessionStatement::Routine(_)));
+        let is_procedure = || is_routine && !has_word(request, "FUNCTION");
         let names = || NamedTables::of(input.sql, &session.view).unwrap_or_default();
         match (route.serving, route.passes_through, kind) {
             (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
@@ -244,7 +252,8 @@ impl Imports {
             }
             (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
             _ if !databases.iter().all(|database| route.has(database))
-                || (has_query && import.lacks_any(&names(), &session.view, input.catalog)) =>
+                || (!is_procedure()
+                    && import.lacks_any(&names(), &session.view, input.catalog)) =>
             {
                 return Err(Denial::Refused(needs_both_sides(route, "statement")));
             }
@@ -274,16 +283,18 @@ impl Imports {
     }
 }
 
+fn has_word(request: Request<'_>, word: &str) -> bool {
+    let tokens = Lexer::tokenize(request.input.sql, request.session.view.sql_mode);
+    tokens.is_ok_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, word)))
+}
+
 /// Classifies a statement that the proxy implements; `None` if it is always the cluster's business.
 fn schema_statement(plan: &Plan, request: Request<'_>) -> Option<SchemaStatement> {
     let tokens = || Lexer::tokenize(request.input.sql, request.session.view.sql_mode).ok();
-    let has_word = |word: &str| {
-        tokens().is_some_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, word)))
-    };
     match plan {
         Plan::Ddl(ddl) => match ddl.kind {
             DdlKind::Reshard { .. } => None,
-            DdlKind::CreateGlobalIndex { .. } if has_word("GLOBAL") => None,
+            DdlKind::CreateGlobalIndex { .. } if has_word(request, "GLOBAL") => None,
             _ => Some(SchemaStatement::Change),
         },
         Plan::Session(statement) => match statement {

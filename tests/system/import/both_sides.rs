@@ -45,6 +45,7 @@ mod slow {
             "INSERT INTO shop.t VALUES (total())",
             "SELECT ledger.total() FROM shop.t",
             "CREATE TABLE shop.u (PRIMARY KEY (n)) SELECT total() AS n",
+            "CREATE TRIGGER shop.t AFTER INSERT ON shop.t FOR EACH ROW DELETE FROM ledger.t",
         ] {
             assert_eq!(sql::error_of(&mut client, statement).await?, 1235, "{statement}");
         }

@@ -114,14 +114,14 @@ pub(super) fn admit(
     let has_plain_triggers = triggers.is_some_and(|it| it.are_none());
     let effects =
         template.traits().writes.then(|| session.effects(template, input.sql, input.catalog));
-    let in_triggers = effects.flatten().map_or(&[][..], |it| &it.related);
+    let effects = effects.flatten();
     let route = with_facts(session, |session| {
         let request = Request {
             template,
             input,
             session,
             began,
-            in_triggers,
+            effects,
             is_super,
             has_plain_triggers,
             sees_all_of,
