@@ -5,15 +5,21 @@ use shardline_admin::server::place;
 use shardline_model::{
     catalog::{Catalog, Shard},
     change::Change,
+    id::Epoch,
 };
 
-/// The kind of the records. Each has a replica's `host:port` as its name, and its primary's as its text.
+/// The kind of the records. Each has a server's `host:port` as its name, and its primary's at that time as
+/// its text. The servers without a record have the same rows, whichever is the primary.
 const KIND: &str = "differing-replicas";
 
-/// Whether the replica `name` may differ from the shard's current primary.
+fn version(catalog: &Catalog, name: &str) -> Option<Epoch> {
+    Some(catalog.records.get(KIND)?.get(name)?.version)
+}
+
+/// Whether the replica `name` may differ from the shard's current primary. Once the operator has promoted a
+/// replica that differed, all others do.
 pub fn differs(catalog: &Catalog, shard: &Shard, name: &str) -> bool {
-    let record = catalog.records.get(KIND).and_then(|all| all.get(name));
-    record.is_some_and(|it| *it.text == place(&shard.primary))
+    version(catalog, name).or_else(|| version(catalog, &place(&shard.primary))).is_some()
 }
 
 /// Why such a replica is promoted only if the operator names it.
@@ -21,12 +27,38 @@ pub(crate) fn finding(name: &str) -> String {
     format!("the data check has not passed for {name}, whose rows may differ from the primary's")
 }
 
-/// The change that records the result of comparing the replica `name`; `None` if it is known.
-pub fn record(catalog: &Catalog, shard: &Shard, name: String, differs: bool) -> Option<Change> {
-    let old = catalog.records.get(KIND).and_then(|all| all.get(&name));
-    let (kind, from, text) = (KIND.to_owned(), old.map(|it| it.version), place(&shard.primary));
-    if !differs {
-        return Some(Change::DropRecord { kind, name, from: from? });
+/// The changes, in order, that record the result of comparing the replica `name` with its primary.
+pub fn record(catalog: &Catalog, shard: &Shard, name: &str, differs: bool) -> Vec<Change> {
+    let primary = place(&shard.primary);
+    let mark = |name: &str| {
+        let (kind, name, text) = (KIND.to_owned(), name.to_owned(), primary.clone());
+        version(catalog, &name).is_none().then_some(Change::PutRecord {
+            kind,
+            name,
+            from: None,
+            text,
+        })
+    };
+    if differs {
+        return Vec::from_iter(mark(name));
     }
-    old.is_none_or(|it| *it.text != text).then_some(Change::PutRecord { kind, name, from, text })
+
+    let mut changes = Vec::new();
+    // The primary's record stood for all of its replicas.
+    if let Some(clear_primary) = forget(catalog, &primary) {
+        let others = shard.replicas.iter().map(place).filter(|it| it != name);
+        changes.extend(others.filter_map(|it| mark(&it)));
+        changes.push(clear_primary);
+    }
+    changes.extend(forget(catalog, name));
+    changes
+}
+
+/// The change that drops what is known of a server's earlier rows, if anything is.
+pub fn forget(catalog: &Catalog, name: &str) -> Option<Change> {
+    Some(Change::DropRecord {
+        kind: KIND.to_owned(),
+        name: name.to_owned(),
+        from: version(catalog, name)?,
+    })
 }

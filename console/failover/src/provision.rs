@@ -181,9 +181,7 @@ async fn verify(
     for table in &tables {
         tracing::warn!(server = place(target), "{}", difference_note(table));
     }
-    if !tables.is_empty()
-        && let Some(change) = differing::record(&meta.catalog(), shard, place(target), true)
-    {
+    for change in differing::record(&meta.catalog(), shard, &place(target), !tables.is_empty()) {
         meta.propose(change).await.map_err(SupervisorError::from)?;
     }
     Ok(())

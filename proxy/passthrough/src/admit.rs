@@ -44,6 +44,8 @@ pub struct Request<'a> {
     pub began: Option<Epoch>,
     /// Its triggers and foreign keys, if it is a write that has any.
     pub effects: Option<&'a WriteEffects>,
+    /// Whether one of its session's temporary tables hides a table of that catalog.
+    pub hides_table: bool,
     /// Whether its account has `SUPER`.
     pub is_super: bool,
     /// Whether the source's triggers are known to use no session state.
@@ -162,6 +164,12 @@ impl Imports {
         request: Request<'_>,
         plan: &mut Plan,
     ) -> Result<Option<&Import>, Denial> {
+        if request.hides_table && may_run_program(request) {
+            let reason = "a temporary table hides an imported one, but not from the triggers, functions \
+                          and views of the old server";
+            return Err(refused(reason.into(), "give it another name"));
+        }
+
         let has_variables = !request.has_plain_triggers;
         match plan {
             Plan::Single(single) => {
@@ -281,6 +289,16 @@ impl Imports {
         });
         Ok(Some(import))
     }
+}
+
+/// Whether a statement may fire a trigger, or use a stored function or a view.
+fn may_run_program(Request { template, input, session, .. }: Request<'_>) -> bool {
+    let NamedTables { tables, calls, .. } =
+        NamedTables::of(input.sql, &session.view).unwrap_or_default();
+    let mut tables = tables.iter().filter_map(|it| input.catalog.table(&it.database, &it.table));
+    template.traits().writes
+        || tables.any(|it| it.is_view())
+        || calls.iter().any(|(database, name)| input.catalog.function(database, name).is_some())
 }
 
 fn has_word(request: Request<'_>, word: &str) -> bool {

@@ -95,8 +95,11 @@ impl Import {
         let mut all = tables.chain(names.calls.iter().map(|it| (&it.0, &it.1)));
         all.any(|(database, name)| {
             // A name in the default database may also be a CTE or a built-in function.
-            self.lacks(database, cluster)
-                && (view.database != Some(database) || cluster.function(database, name).is_some())
+            let exists = || {
+                cluster.table(database, name).is_some()
+                    || cluster.function(database, name).is_some()
+            };
+            self.lacks(database, cluster) && (view.database != Some(database) || exists())
         })
     }
 

@@ -3,6 +3,10 @@
 //! to the wrong copy.
 
 use crate::{
+    check::{
+        Report,
+        Severity::{Obstacle, Warning},
+    },
     dialect::tokens,
     error::{ImportError, Result},
     job::{Name, ObjectKind},
@@ -21,6 +25,8 @@ const SYSTEM: [&str; 4] = ["information_schema", "mysql", "performance_schema", 
 pub(crate) struct Ties {
     /// Each as an object, and the database that it uses.
     pub(crate) found: BTreeSet<(String, String)>,
+    /// The same for imported objects that use the source's own copy of a database that the cluster serves.
+    pub(crate) outdated: BTreeSet<(String, String)>,
     /// Whether the source has other databases, whose foreign keys the account may not see.
     pub(crate) may_be_incomplete: bool,
 }
@@ -48,29 +54,64 @@ pub(crate) async fn read(
             (catalog.databases.keys().cloned().collect(), (cluster_keys(catalog), true))
         }
     };
+    let is_moved = |name: &&String| {
+        !is_imported(name) && serving == Side::Source && side_of(name) == Side::Cluster
+    };
+    let moved = BTreeSet::from_iter(others.iter().filter(is_moved).cloned());
     others.retain(|it| is_other(it) && !it.starts_with("_shardline"));
 
     let mut ties =
         Ties { may_be_incomplete: !has_all_keys && !others.is_empty(), ..Ties::default() };
     for [database, table, parent] in keys {
-        if (is_imported(&database) && is_other(&parent))
+        let label = format!("a foreign key of {database}.{table}");
+        if is_imported(&database) && moved.contains(&parent) {
+            ties.outdated.insert((label, parent));
+        } else if (is_imported(&database) && is_other(&parent))
             || (is_other(&database) && is_imported(&parent))
         {
-            ties.found.insert((format!("a foreign key of {database}.{table}"), parent));
+            ties.found.insert((label, parent));
         }
     }
 
-    let known = BTreeSet::from_iter(others.iter().chain(databases).cloned());
-    for database in &known {
+    let known = BTreeSet::from_iter(others.iter().chain(databases).chain(&moved).cloned());
+    for database in known.difference(&moved) {
         let is_apart =
             |used: &String| if is_imported(database) { is_other(used) } else { is_imported(used) };
         for Definition { label, text, sql_mode } in definitions(source, database).await? {
             let used = tokens(text.as_bytes(), &sql_mode).map(|it| used_databases(&it, &known));
-            let apart = used.into_iter().flatten().filter(is_apart);
-            ties.found.extend(apart.map(|it| (label.clone(), it)));
+            for used in used.into_iter().flatten() {
+                if is_apart(&used) {
+                    ties.found.insert((label.clone(), used));
+                } else if is_imported(database) && moved.contains(&used) {
+                    ties.outdated.insert((label.clone(), used));
+                }
+            }
         }
     }
     Ok(ties)
+}
+
+impl Ties {
+    /// Adds them to the report of a check.
+    pub(crate) fn report(self, passes_through: bool, report: &mut Report) {
+        for (object, database) in self.found {
+            let message =
+                format!("The cutover would stop, because {object} uses the database {database}.");
+            report.add(Warning, "table", message, "Import both databases together.");
+        }
+        for (object, database) in self.outdated {
+            let message = format!(
+                "Until the cutover, {object} would use the source's database {database} instead of the cluster's."
+            );
+            let remedy =
+                "Drop that database on the source, or stop the application and use --follow-only.";
+            report.add(if passes_through { Obstacle } else { Warning }, "table", message, remedy);
+        }
+        if self.may_be_incomplete {
+            let message = "The account cannot see whether the source's other databases have foreign keys to these.";
+            report.add(Warning, "privileges", message, "GRANT PROCESS ON *.* to the account.");
+        }
+    }
 }
 
 /// Includes some that `SHOW DATABASES` hides from the account.

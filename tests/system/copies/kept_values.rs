@@ -170,15 +170,33 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_a_replica_that_lacks_them_is_not_promoted() -> Result<()> {
-        let (cluster, _client) = start_with("SINGLE ON s1").await?;
-        purge_first_binlog(&cluster).await?;
-        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+        let (cluster, mut client) = start_with("SINGLE ON s1").await?;
+        let run = async |status: i32, words: &str| {
+            ends_with(&cluster, status, &Vec::from_iter(words.split(' '))).await
+        };
+        let assert_refused = async || {
+            let refusal = run(5, "shard switchover s1 --yes").await?;
+            assert!(refusal.contains("may differ from the primary's"), "{refusal}");
+            anyhow::Ok(())
+        };
+        // The first replica replays the binary log, and so has the values.
+        run(0, "shard add-replica s1 --local").await?;
+        run(0, "shard switchover s1 --yes").await?;
+        purge_first_binlog(&cluster, "s1-r1").await?;
+        run(0, "shard add-replica s1 --local").await?;
 
-        let refusal = ends_with(&cluster, 5, &["shard", "switchover", "s1", "--yes"]).await?;
-        assert!(refusal.contains("may differ from the primary's"), "{refusal}");
-        let said = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
-        assert!(named_tables(&said).contains(&"stale"), "{said}");
-        Ok(())
+        run(0, "shard switchover s1 --yes").await?;
+        assert_eq!(sql::value(&mut client, "SELECT kept FROM stale").await?, "1");
+        run(0, "shard remove-replica s1 s1-r1 --yes").await?;
+        assert_refused().await?;
+
+        // Now the other one is the one that differs.
+        run(0, "shard switchover s1 --to s1-r2 --yes").await?;
+        assert_refused().await?;
+        assert!(named_tables(&run(2, "inspect data check").await?).contains(&"stale"));
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        run(0, "inspect data check").await?;
+        run(0, "shard switchover s1 --yes").await.map(drop)
     }
 
     #[tokio::test(flavor = "multi_thread")]

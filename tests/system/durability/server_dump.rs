@@ -98,10 +98,10 @@ async fn point_in_time_recovery_is_exact() -> Result<()> {
     hostile.assert_stale_views_recover(&recovered.options()).await
 }
 
-/// Makes a new replica of s1 need a copy.
-pub(crate) async fn purge_first_binlog(cluster: &UpCluster) -> Result<()> {
+/// Makes a new replica of this server need a copy.
+pub(crate) async fn purge_first_binlog(cluster: &UpCluster, primary: &str) -> Result<()> {
     wait::until("the first binary log is purged", HANG, || async {
-        let mut shard = cluster.connect_shard("s1").await?;
+        let mut shard = cluster.connect_shard(primary).await?;
         let purge = [
             "/*M!110400 SET GLOBAL slave_connections_needed_for_purge = 0 */",
             "FLUSH BINARY LOGS",
@@ -117,7 +117,7 @@ pub(crate) async fn purge_first_binlog(cluster: &UpCluster) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seeded_replica_is_exact() -> Result<()> {
     let (mut cluster, mut hostile, extras) = start().await?;
-    purge_first_binlog(&cluster).await?;
+    purge_first_binlog(&cluster, "s1").await?;
     let options = cluster.options();
     let add = ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]);
     tokio::try_join!(add, hostile.write(&options))?;

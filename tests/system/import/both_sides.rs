@@ -53,6 +53,28 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn an_object_that_uses_an_abandoned_copy_is_an_obstacle() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let audit = ["CREATE DATABASE audit", "CREATE TABLE audit.log (n INT PRIMARY KEY)"];
+        sql::run(&mut cluster.connect().await?, &audit).await?;
+        source.run(&audit).await?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (n INT PRIMARY KEY)",
+                "CREATE TRIGGER shop.logs AFTER INSERT ON shop.t FOR EACH ROW \
+                 INSERT INTO audit.log VALUES (NEW.n)",
+            ])
+            .await?;
+
+        let check = format!("check {}", source.arguments("shop"));
+        let report = import.ends_with(5, &check).await?;
+        assert!(report.contains("shop.logs would use the source's database audit"), "{report}");
+        source.run(&["DROP DATABASE audit"]).await?;
+        import.ends_with(0, &check).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn the_cluster_never_uses_its_copy_or_fires_its_triggers() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         source
@@ -97,6 +119,12 @@ mod slow {
         for statement in refused {
             assert_eq!(sql::error_of(&mut client, &statement).await?, 1235, "{statement}");
         }
+        sql::run(&mut client, &["CREATE TEMPORARY TABLE shop.t (n INT)"]).await?;
+        for statement in ["SELECT shop.total()", "INSERT INTO shop.log VALUES (1)"] {
+            assert_eq!(sql::error_of(&mut client, statement).await?, 1235, "{statement}");
+        }
+        sql::run(&mut client, &["SELECT * FROM shop.log", "DROP TEMPORARY TABLE shop.t"]).await?;
+
         let count = "SELECT (SELECT COUNT(*) FROM shop.t) + (SELECT COUNT(*) FROM shop.log)";
         assert_eq!(sql::value(&mut client, count).await?, "0");
         import.json("verify 1").await?;

@@ -21,7 +21,7 @@ use shardline_model::{
     swap::INTERNAL_DATABASE,
 };
 use shardline_replicate::verify::virtual_index::{IndexZone, candidate_zones, find_zone};
-use shardline_syntax::ddl::{FixedScaleColumn, ShownTable, UnusedVirtualColumns};
+use shardline_syntax::ddl::{DeferredScales, FixedScaleColumn, ShownTable, UnusedVirtualColumns};
 
 /// A statement ends once its values have this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
@@ -84,44 +84,11 @@ pub(super) async fn dump_table(
         lost_geometries: 0,
     };
 
-    let selected = schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
-    let mut checksum = TableChecksum::new(&schema);
-    let selected: Vec<_> = selected.chain([checksum.expression.clone()]).collect();
-    let select =
-        format!("SELECT {} FROM {}{history}{condition}", selected.join(", "), schema.qualified());
-    let failed = |error| format!("{}: {error}", schema.qualified());
-    snapshot.connection.start_rows(select).await.map_err(|it| snapshot.failed(failed(it)))?;
-
-    let mut batch = Vec::new();
-    let mut batch_bytes = 0;
     let is_whole = matches!(table.rows, Rows::All);
-    let mut is_empty = is_whole;
     let shown = ShownTable::parse(&schema.create);
-    let scaled = Vec::from_iter(shown.fixed_scale_columns().into_iter().filter_map(|column| {
-        Some((schema.stored_columns().position(|it| it.name == column.name)?, column))
-    }));
-    let mut scales = shown.defer_scales(&schema.qualified(), &[]).filter(|_| is_whole);
-    let mut restore_scales = None;
-    while let Some(row) =
-        snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?
-    {
-        batch_bytes += row.len() + row.iter().flatten().map(|value| value.len()).sum::<usize>();
-        checksum.add(row.last().and_then(Option::as_deref));
-        let is_rounded = |(at, column): &(usize, FixedScaleColumn)| {
-            row[*at].as_ref().is_some_and(|value| column.would_round(value))
-        };
-        if let Some(scales) = scales.take_if(|_| scaled.iter().any(is_rounded)) {
-            writer.sink.execute(scales.remove.as_bytes()).await?;
-            restore_scales = Some(scales.restore);
-        }
-        batch.push(writer.encode(&row).await?);
-        is_empty = false;
-        if batch_bytes >= BATCH_BYTES {
-            writer.write(std::mem::take(&mut batch)).await?;
-            batch_bytes = 0;
-        }
-    }
-    writer.write(batch).await?;
+    let scales = shown.defer_scales(&schema.qualified(), &[]).filter(|_| is_whole);
+    let Copied { checksum, has_rows, restore_scales } =
+        writer.copy(snapshot, &format!("{history}{condition}"), scales).await?;
     if let values @ 1.. = writer.lost_geometries {
         tracing::warn!(
             table = schema.qualified(),
@@ -132,8 +99,9 @@ pub(super) async fn dump_table(
     for alter in restore_scales.into_iter().chain(failing.map(|columns| columns.add)) {
         sink.execute(alter.as_bytes()).await?;
     }
-    if let Some(next) =
-        shown.next_id().filter(|_| is_empty && crate::engines::needs_ascending_ids(&shown))
+    if let Some(next) = shown
+        .next_id()
+        .filter(|_| is_whole && !has_rows && crate::engines::needs_ascending_ids(&shown))
     {
         let alter = format!(
             "ALTER TABLE {} AUTO_INCREMENT = {next}{}",
@@ -254,7 +222,60 @@ struct RowWriter<'a, S> {
     lost_geometries: u64,
 }
 
+/// What [`RowWriter::copy`] has written.
+struct Copied {
+    checksum: TableChecksum,
+    has_rows: bool,
+    /// The statement that gives the columns their scales again, if a row has needed them removed.
+    restore_scales: Option<String>,
+}
+
 impl<S: Sink> RowWriter<'_, S> {
+    /// Copies the rows that `clauses` select, which follow the table's name.
+    async fn copy(
+        &mut self,
+        snapshot: &mut Source,
+        clauses: &str,
+        mut scales: Option<DeferredScales>,
+    ) -> Result<Copied, OperationError> {
+        let schema = self.schema;
+        let mut copied =
+            Copied { checksum: TableChecksum::new(schema), has_rows: false, restore_scales: None };
+        let selected =
+            schema.stored_columns().map(|it| it.codec.select(&quote_identifier(&it.name)));
+        let selected = Vec::from_iter(selected.chain([copied.checksum.expression.clone()]));
+        let select = format!("SELECT {} FROM {}{clauses}", selected.join(", "), schema.qualified());
+        let failed = |error| format!("{}: {error}", schema.qualified());
+        snapshot.connection.start_rows(select).await.map_err(|it| snapshot.failed(failed(it)))?;
+
+        let scaled = ShownTable::parse(&schema.create).fixed_scale_columns();
+        let scaled = Vec::from_iter(scaled.into_iter().filter_map(|column| {
+            Some((schema.stored_columns().position(|it| it.name == column.name)?, column))
+        }));
+        let (mut batch, mut batch_bytes) = (Vec::new(), 0);
+        while let Some(row) =
+            snapshot.connection.next_values().await.map_err(|it| snapshot.failed(failed(it)))?
+        {
+            batch_bytes += row.len() + row.iter().flatten().map(|value| value.len()).sum::<usize>();
+            copied.checksum.add(row.last().and_then(Option::as_deref));
+            copied.has_rows = true;
+            let is_rounded = |(at, column): &(usize, FixedScaleColumn)| {
+                row[*at].as_ref().is_some_and(|value| column.would_round(value))
+            };
+            if let Some(scales) = scales.take_if(|_| scaled.iter().any(is_rounded)) {
+                self.sink.execute(scales.remove.as_bytes()).await?;
+                copied.restore_scales = Some(scales.restore);
+            }
+            batch.push(self.encode(&row).await?);
+            if batch_bytes >= BATCH_BYTES {
+                self.write(std::mem::take(&mut batch)).await?;
+                batch_bytes = 0;
+            }
+        }
+        self.write(batch).await?;
+        Ok(copied)
+    }
+
     /// A long value goes into a user variable. It fills its batch, so no other row overwrites that.
     async fn encode(&mut self, row: &Row) -> Result<Literals, OperationError> {
         let mut literals = Vec::with_capacity(row.len());

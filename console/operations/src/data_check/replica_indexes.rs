@@ -75,11 +75,10 @@ impl Operations {
         let mut servers =
             Servers { primary, replica: Session::on_server(replica, &control.account).await? };
         let schema = servers.primary.read_table(&table.database, &table.name).await?;
-        if has_other_index_entries(&mut servers, &schema).await?
-            && is_due()
-            && let Some(change) = differing::record(&control.catalog(), shard, name.clone(), true)
-        {
-            control.propose(change).await?;
+        if has_other_index_entries(&mut servers, &schema).await? && is_due() {
+            for change in differing::record(&control.catalog(), shard, &name, true) {
+                control.propose(change).await?;
+            }
             let text = format!("{}.{} on {name}: {FINDING}", table.database, table.name);
             supervisor.note(shard, NoteKind::Seen, &text).await;
         }

@@ -88,7 +88,7 @@ pub(super) enum Scope {
 /// its primary may give them other values.
 pub(super) async fn suspect(control: &ControlPlane, shard: &Shard) -> Result<(), OperationError> {
     for name in shard.replicas.iter().map(place) {
-        if let Some(change) = differing::record(&control.catalog(), shard, name, true) {
+        for change in differing::record(&control.catalog(), shard, &name, true) {
             control.propose(change).await?;
         }
     }
@@ -129,12 +129,12 @@ async fn record(
     report: &ObjectReport,
 ) -> Result<(), OperationError> {
     let differs = report.inconsistent > 0;
-    match differing::record(&control.catalog(), shard, name, differs) {
-        Some(change) if differs || report.error.is_none() => {
-            control.propose(change).await.map(drop)
+    if differs || report.error.is_none() {
+        for change in differing::record(&control.catalog(), shard, &name, differs) {
+            control.propose(change).await?;
         }
-        _ => Ok(()),
     }
+    Ok(())
 }
 
 async fn check_replica(

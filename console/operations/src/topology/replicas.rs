@@ -9,6 +9,7 @@ use shardline_admin::{error::OperationError, server::place};
 use shardline_failover::{
     Supervisor, SupervisorError, SwitchoverResult,
     claim::{Claim, Premise},
+    differing,
     member::{Member, MemberError},
     probe::ServerStatus,
     provision::{USER_TABLES, needs_copy, provision},
@@ -290,6 +291,9 @@ impl Topology {
                 return Err(OperationError::precondition("diverged", message)
                     .hint("use an empty server, or a copy of the primary with its GTID state"));
             }
+            self.control
+                .propose_latest(|catalog| differing::forget(catalog, &place(address)))
+                .await?;
             let is_local = self.local.get().is_some_and(|it| it.runs(address));
             if reuses_id
                 || shardline_model::replay::is_forbidden(&self.control.catalog())

@@ -114,7 +114,8 @@ pub(super) fn admit(
     let has_plain_triggers = triggers.is_some_and(|it| it.are_none());
     let effects =
         template.traits().writes.then(|| session.effects(template, input.sql, input.catalog));
-    let effects = effects.flatten();
+    let (effects, hides_table) =
+        (effects.flatten(), session.exec.temporary.hide_any(input.catalog));
     let route = with_facts(session, |session| {
         let request = Request {
             template,
@@ -122,6 +123,7 @@ pub(super) fn admit(
             session,
             began,
             effects,
+            hides_table,
             is_super,
             has_plain_triggers,
             sees_all_of,

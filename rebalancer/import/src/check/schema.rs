@@ -58,15 +58,7 @@ pub(super) async fn check(
 ) -> Result<()> {
     let (report, mut tables) = (&mut checked.report, Vec::new());
     let ties = other_databases::read(source, &settings.databases, &catalog).await?;
-    for (object, database) in ties.found {
-        let message =
-            format!("The cutover would stop, because {object} uses the database {database}.");
-        report.add(Warning, "table", message, "Import both databases together.");
-    }
-    if ties.may_be_incomplete {
-        let message = "The account cannot see whether the source's other databases have foreign keys to these.";
-        report.add(Warning, "privileges", message, "GRANT PROCESS ON *.* to the account.");
-    }
+    ties.report(!settings.follows_only, report);
     if let Some([problem, remedy]) = source.read_only_problem(&settings.databases).await? {
         let message = format!("The cutover would stop: {problem}.");
         report.add(Warning, "database", message, format!("Before it, {remedy}."));
