@@ -153,6 +153,23 @@ impl LocalShards {
         Ok(Self::address(&servers, &name, port))
     }
 
+    /// Returns the replicas that were being added or removed, each with its shard's name.
+    ///
+    /// # Errors
+    /// The cluster directory cannot be read.
+    pub async fn unsettled_replicas(&self) -> Result<Vec<(String, ServerAddress)>, OperationError> {
+        let (servers, mut all) = (self.servers.lock().await, Vec::new());
+        for shard in self.state()?.shards {
+            for replica in shard.replicas.iter().filter(|it| it.unsown) {
+                all.push((
+                    shard.name.clone(),
+                    Self::address(&servers, &replica.name, replica.port),
+                ));
+            }
+        }
+        Ok(all)
+    }
+
     /// Records whether the replica at `address` is in the catalog.
     ///
     /// # Errors

@@ -187,14 +187,18 @@ impl Cluster {
             token_file: Some(folder.path(CONSOLE_TOKEN)),
         };
         let (readiness, telemetry) = (running.readiness.clone(), self.telemetry.clone());
-        let operations = Some(operations);
-        let api = nodes::start_admin(admin, &wanted, readiness, telemetry, operations).await?;
+        let served = Some(operations.clone());
+        let api = nodes::start_admin(admin, &wanted, readiness, telemetry, served).await?;
         if let Some(file) = file {
             create_databases(&state, &seed::plain_databases(file)).await?;
         }
         (state.progress.seeded, state.progress.bringing_back) = (true, false);
         folder.save(&state)?;
         let demo = self.start_demo(running, &mut state).await?;
+        // This changes the saved state, so `state` must not be saved again.
+        if let Err(error) = operations.topology.settle_local_replicas().await {
+            tracing::warn!(%error, "cannot remove a replica that had not joined; restart the cluster");
+        }
         running.readiness.set(true);
 
         let mut run = run_state(&state, true);

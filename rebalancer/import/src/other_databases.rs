@@ -27,6 +27,8 @@ pub(crate) struct Ties {
     pub(crate) found: BTreeSet<(String, String)>,
     /// The same for imported objects that use the source's own copy of a database that the cluster serves.
     pub(crate) outdated: BTreeSet<(String, String)>,
+    /// The cluster's tables with a foreign key to an imported database that the source serves.
+    pub(crate) children: BTreeSet<String>,
     /// Whether the source has other databases, whose foreign keys the account may not see.
     pub(crate) may_be_incomplete: bool,
 }
@@ -73,6 +75,12 @@ pub(crate) async fn read(
         }
     }
 
+    for [database, table, parent] in cluster_keys(catalog) {
+        if is_moved(&&database) && is_imported(&parent) {
+            ties.children.insert(format!("{database}.{table}"));
+        }
+    }
+
     let known = BTreeSet::from_iter(others.iter().chain(databases).chain(&moved).cloned());
     for database in known.difference(&moved) {
         let is_apart =
@@ -106,6 +114,17 @@ impl Ties {
             let remedy =
                 "Drop that database on the source, or stop the application and use --follow-only.";
             report.add(if passes_through { Obstacle } else { Warning }, "table", message, remedy);
+        }
+        for child in self.children {
+            let message = format!(
+                "Until the cutover, nothing would enforce the foreign key of {child} to an imported table."
+            );
+            report.add(
+                if passes_through { Obstacle } else { Warning },
+                "table",
+                message,
+                "Drop it, and add it again after the cutover.",
+            );
         }
         if self.may_be_incomplete {
             let message = "The account cannot see whether the source's other databases have foreign keys to these.";

@@ -141,3 +141,32 @@ async fn a_seeded_replica_is_exact() -> Result<()> {
     check(&hostile, &cluster, &extras).await?;
     hostile.assert_stale_views_recover(&options).await
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_crash_during_the_first_seeding_leaves_the_shard_writable() -> Result<()> {
+        let mut cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        purge_first_binlog(&cluster, "s1").await?;
+        let mut blocker = cluster.connect_shard("s1").await?;
+        sql::run(&mut blocker, &["LOCK TABLES d.t WRITE"]).await?;
+        const ADD: [&str; 4] = ["shard", "add-replica", "s1", "--local"];
+        tokio::select! {
+            ended = ends_with(&cluster, 0, &ADD) => anyhow::bail!("it did not wait: {ended:?}"),
+            started = wait::until("the replica runs", HANG, || cluster.connect_shard("s1-r1")) => drop(started?),
+        }
+
+        cluster.process().kill().await?;
+        drop(blocker);
+        cluster.restart(&[]).await?;
+
+        sql::run(&mut cluster.connect().await?, &["INSERT INTO d.t VALUES (1)"]).await?;
+        ends_with(&cluster, 0, &ADD).await?;
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        assert_eq!(sql::rows(&mut replica, "SELECT id FROM d.t").await?, [["1"]]);
+        Ok(())
+    }
+}

@@ -71,7 +71,16 @@ mod slow {
         let report = import.ends_with(5, &check).await?;
         assert!(report.contains("shop.logs would use the source's database audit"), "{report}");
         source.run(&["DROP DATABASE audit"]).await?;
-        import.ends_with(0, &check).await.map(drop)
+        import.ends_with(0, &check).await?;
+
+        let child = [
+            "SET foreign_key_checks = 0",
+            "CREATE TABLE audit.child (n INT PRIMARY KEY, FOREIGN KEY (n) REFERENCES shop.t (n))",
+        ];
+        sql::run(&mut cluster.connect().await?, &child).await?;
+        let report = import.ends_with(5, &check).await?;
+        assert!(report.contains("the foreign key of audit.child"), "{report}");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -222,6 +222,46 @@ impl Topology {
         self.shard(name).await
     }
 
+    /// Ends the additions and removals of local replicas that a crash has interrupted. Such a shard's primary
+    /// has started as a member of a replica group, and so waits for acknowledgements.
+    ///
+    /// # Errors
+    /// A primary is unreachable, or the cluster directory cannot be changed.
+    pub async fn settle_local_replicas(&self) -> Result<(), OperationError> {
+        let (Some(local), Ok(_alone)) = (self.local.get(), self.membership.start_alone(())) else {
+            return Ok(());
+        };
+        for (name, address) in local.unsettled_replicas().await? {
+            let shard = named(&self.control.catalog(), &name)?.clone();
+            if shard.replicas.iter().chain([&shard.primary]).any(|it| it.socket == address.socket) {
+                local.set_replica_in_catalog(&address, true).await?;
+                continue;
+            }
+            if shard.replicas.is_empty() {
+                self.claim(&shard, &shard.primary).await?.lead_alone().await?;
+            }
+            self.remove_local_replica(&shard, &address).await?;
+            tracing::warn!(shard = name, "removed a replica that had not joined; add it again");
+        }
+        Ok(())
+    }
+
+    /// Stops a server that is not in the catalog, if this process runs it, and saves its data.
+    async fn remove_local_replica(
+        &self,
+        shard: &Shard,
+        address: &ServerAddress,
+    ) -> Result<(), OperationError> {
+        let Some(local) = self.local.get().filter(|local| local.runs(address)) else {
+            return Ok(());
+        };
+        let label = format!("{}-{}", shard.name, place(address));
+        let clock = RetentionClock::of(&self.control.catalog());
+        // Equal GTIDs do not prove that the primary's files are intact.
+        let keep_in = local.saved_data().create(&label, clock)?;
+        local.remove_replica(address, Some(&keep_in)).await
+    }
+
     /// Joins a server that the cluster has started, with its primary's global variables.
     async fn join_local_replica(
         &self,
@@ -388,6 +428,9 @@ impl Topology {
         let accepts_loss = request.force && self.member(&shard.primary).status().await.is_err();
         let before = GroupRecord::of(&self.control.catalog(), &shard);
         self.control.propose(change).await?;
+        if let Some(local) = self.local.get() {
+            local.set_replica_in_catalog(&address, false).await?;
+        }
         if after.replicas.is_empty() {
             self.claim(&after, &shard.primary).await?.lead_alone().await?;
         } else if accepts_loss {
@@ -403,13 +446,7 @@ impl Topology {
         if let Err(error) = stopped.await {
             tracing::warn!(%error, "cannot stop replication on the removed replica");
         }
-        if let Some(local) = self.local.get().filter(|local| local.runs(&address)) {
-            let label = format!("{}-{}", shard.name, place(&address));
-            let clock = RetentionClock::of(&self.control.catalog());
-            // Equal GTIDs do not prove that the primary's files are intact.
-            let keep_in = local.saved_data().create(&label, clock)?;
-            local.remove_replica(&address, Some(&keep_in)).await?;
-        }
+        self.remove_local_replica(&shard, &address).await?;
         self.shard(name).await
     }
 
