@@ -16,7 +16,7 @@ pub struct NamedTables {
     pub tables: Vec<TableName>,
     /// The identifiers that qualify another name, such as a function's.
     pub qualifiers: Vec<String>,
-    /// The strings that are short enough to be names, as written.
+    /// If it reads `information_schema`, the strings that are short enough to be names, as written.
     pub strings: Vec<String>,
     /// The database and name of each word before a parenthesis, which may be a stored function.
     pub calls: BTreeSet<(String, String)>,
@@ -32,20 +32,23 @@ impl NamedTables {
         let pieces = Pieces::of(sql, view.sql_mode).ok()?;
         let sequences = sequence::calls(&pieces).map(|call| call.name);
         let names = table_refs::program_tables(&pieces).into_iter().chain(sequences);
-        let tables = names.filter_map(|name| {
+        let tables = Vec::from_iter(names.filter_map(|name| {
             let (database, table) = table_refs::named(&pieces, &name, view.database)?;
             Some(TableName { database, table })
-        });
+        }));
+        let reads_schema =
+            tables.iter().any(|it| it.database.eq_ignore_ascii_case("information_schema"));
         let qualified = (0..pieces.len()).filter(|at| pieces.is(at + 1, TokenKind::Dot));
-        let strings = (0..pieces.len()).filter_map(|at| match pieces.text(at) {
-            [b'\'' | b'"', text @ .., _] if text.len() <= NAME_BYTES_MAX => {
-                str::from_utf8(text).ok()
-            }
-            _ => None,
-        });
+        let strings =
+            (0..pieces.len()).filter(|_| reads_schema).filter_map(|at| match pieces.text(at) {
+                [b'\'' | b'"', text @ .., _] if text.len() <= NAME_BYTES_MAX => {
+                    str::from_utf8(text).ok()
+                }
+                _ => None,
+            });
         Some(Self {
             strings: strings.map(str::to_owned).collect(),
-            tables: tables.collect(),
+            tables,
             qualifiers: qualified.filter_map(|at| Some(pieces.identifier(at)?.into())).collect(),
             calls: call_dependencies::calls(&pieces, view.database).calls,
             changes_sequence: sequence::is_changed(&pieces),

@@ -176,15 +176,13 @@ impl Imports {
                 .filter(|import| own.all(|table| import.route.has(&table.database))),
             None => passing.find(|import| {
                 // A qualifier may be that of a routine, and a string may select rows of a system table.
-                let strings = strings.iter().filter(|_| !tables.is_empty());
                 let is_about_other =
                     qualifiers.iter().chain(strings).any(|it| import.lacks(it, base));
                 let route = &import.route;
-                qualifiers.iter().any(|name| route.has(name))
-                    || session.branches.contains(&route.source_id())
+                let is_current = session.branches.contains(&route.source_id())
                     || (session.writers.is_empty()
-                        && !is_about_other
-                        && session.view.database.is_some_and(|name| route.has(name)))
+                        && session.view.database.is_some_and(|name| route.has(name)));
+                qualifiers.iter().any(|name| route.has(name)) || (is_current && !is_about_other)
             }),
         };
         let import = import.filter(|import| !import.lacks_any(&names, &session.view, base))?;

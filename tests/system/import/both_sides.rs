@@ -17,9 +17,13 @@ mod slow {
         ];
         sql::run(&mut client, &ledger).await?;
         sql::run(&mut client, &["CREATE PROCEDURE ledger.pay() INSERT INTO t VALUES (2)"]).await?;
+        let fill =
+            |n: u32| format!("CREATE PROCEDURE ledger.fill() INSERT INTO shop.t VALUES ({n})");
+        sql::run(&mut client, &[fill(20)]).await?;
         source.run(&ledger).await?;
         source
             .run(&[
+                &fill(10),
                 "CREATE PROCEDURE ledger.pay() INSERT INTO t VALUES (1)",
                 "CREATE TABLE ledger.dropped (n INT PRIMARY KEY)",
                 "CREATE FUNCTION ledger.gone() RETURNS INT DETERMINISTIC RETURN 1",
@@ -39,6 +43,10 @@ mod slow {
         }
         assert_eq!(sql::error_of(&mut client, "SELECT * FROM ledger.dropped").await?, 1146);
         assert_eq!(sql::error_of(&mut client, "SELECT ledger.gone()").await?, 1305);
+
+        let in_transaction = ["BEGIN", "INSERT INTO t VALUES (1)", "CALL ledger.fill", "COMMIT"];
+        sql::run(&mut client, &in_transaction).await?;
+        assert_eq!(sql::value(&mut client, "SELECT MAX(n) FROM t").await?, "20");
 
         sql::run(&mut client, &["USE ledger"]).await?;
         for statement in [
