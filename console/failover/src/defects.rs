@@ -1,6 +1,7 @@
 //! Finds what the candidates for promotion lack although their GTIDs do not show it. No I/O.
 
-use crate::{candidates::Candidate, differing, missing_tables::TableNames};
+use crate::{candidates::Candidate, missing_tables::TableNames};
+use shardline_model::differing_replicas::differs;
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     schema::SchemaObject,
@@ -11,8 +12,8 @@ use shardline_model::{
 pub(crate) fn mark(all: &mut [Candidate], tables: &[TableNames], catalog: &Catalog, shard: &Shard) {
     let servers = || all.iter().zip(tables);
     let defect = |(one, own): (&Candidate, &TableNames)| {
-        if differing::differs(catalog, shard, &one.name) {
-            return Some(differing::finding(&one.name));
+        if differs(catalog, shard, &one.name) {
+            return Some(difference(&one.name));
         }
         // A server that lags may not have created the table yet.
         let mut earlier = servers().filter(|it| one.status.history.contains(&it.0.status.history));
@@ -33,4 +34,9 @@ fn may_be_dropped(table: &Table, catalog: &Catalog, shard: &Shard) -> bool {
     let object = SchemaObject::Table(table.database.clone(), table.name.clone());
     catalog.schema_change_of(&object).is_some()
         || matches!(table.kind, TableKind::Single { shard: home } if home != shard.id)
+}
+
+/// Why a replica that may differ is promoted only if the operator names it.
+pub(crate) fn difference(name: &str) -> String {
+    format!("the data check has not passed for {name}, whose rows may differ from the primary's")
 }

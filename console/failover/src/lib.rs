@@ -18,7 +18,6 @@ mod binlog_rollover;
 mod blocked_copy;
 mod candidates;
 mod defects;
-pub mod differing;
 pub mod group;
 mod recent_changes;
 mod sequences;

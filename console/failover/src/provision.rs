@@ -5,7 +5,6 @@ use crate::{
     SupervisorError,
     blocked_copy::break_deadlocks,
     claim::{Claim, LOCK},
-    differing,
     gtid::{GtidHistory, INCOMPLETE_DOMAIN, INCOMPLETE_UUID},
     member::{Member, MemberError},
 };
@@ -30,6 +29,7 @@ use shardline_binlog::Position;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
+    differing_replicas,
     sql::{quote_identifier, quote_string},
 };
 use shardline_mysql::{account::endpoint, connection::Connection};
@@ -181,7 +181,9 @@ async fn verify(
     for table in &tables {
         tracing::warn!(server = place(target), "{}", difference_note(table));
     }
-    for change in differing::record(&meta.catalog(), shard, &place(target), !tables.is_empty()) {
+    for change in
+        differing_replicas::record(&meta.catalog(), shard, &place(target), !tables.is_empty())
+    {
         meta.propose(change).await.map_err(SupervisorError::from)?;
     }
     Ok(())

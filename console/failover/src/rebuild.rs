@@ -5,7 +5,6 @@ use crate::{
     Supervisor,
     blocked_copy::break_deadlocks,
     claim::{Claim, Premise},
-    differing::differs,
     gtid::GtidHistory,
     probe::{ServerProbe, ServerStatus, ShardProbe},
     provision::{USER_TABLES, empty, provision, require_clonable},
@@ -26,6 +25,7 @@ use shardline_local::{
 };
 use shardline_model::{
     catalog::{ServerAddress, Shard},
+    differing_replicas::differs,
     retention_clock::RetentionClock,
     supervision::{FailoverPolicy, NoteKind},
 };

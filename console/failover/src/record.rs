@@ -11,6 +11,7 @@ use shardline_admin::server::place;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
+    differing_replicas::differs,
     id::ShardId,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,7 +128,10 @@ impl GroupRecord {
     /// Whether a replica has caught up since its last restart, and has neither lost data nor diverged.
     pub fn is_sound_replica(catalog: &Catalog, shard: &Shard, replica: &ServerAddress) -> bool {
         let known = Self::of(catalog, shard).servers.remove(&place(replica));
-        known.is_some_and(|it| it.is_consistent() && !it.has_restarted && !it.position.is_empty())
+        !differs(catalog, shard, &place(replica))
+            && known.is_some_and(|it| {
+                it.is_consistent() && !it.has_restarted && !it.position.is_empty()
+            })
     }
 
     /// The change that stores this record, unless another one has been stored since `catalog`.

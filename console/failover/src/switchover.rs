@@ -5,7 +5,7 @@
 use crate::{
     Supervisor, SupervisorError,
     claim::{Claim, Premise},
-    differing::{self, differs},
+    defects,
     gtid::GtidHistory,
     member::Member,
     record::{GroupRecord, Promotion},
@@ -16,6 +16,7 @@ use shardline_admin::server::place;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
+    differing_replicas::differs,
     id::{Epoch, ShardId},
     sql::kill_connection,
     supervision::{HandoverKind, NoteKind},
@@ -187,7 +188,7 @@ impl Supervisor {
             let mut member = self.member(replica);
             match member.status_within(crate::member::LOOK_MAX).await {
                 Ok(_) if wanted.is_none() && differs(&self.catalog(), shard, &place(replica)) => {
-                    let finding = differing::finding(&place(replica));
+                    let finding = defects::difference(&place(replica));
                     reasons.push(format!("{finding}; check again, or name it with --to"));
                 }
                 Ok(status) if status.is_filtered() => {

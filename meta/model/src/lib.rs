@@ -19,6 +19,7 @@ mod collation;
 pub mod column_type;
 pub mod definer;
 pub mod details;
+pub mod differing_replicas;
 pub mod event;
 pub mod function;
 pub mod generated;

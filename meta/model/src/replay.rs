@@ -21,11 +21,17 @@ pub struct UnloggedVariable {
 }
 
 /// All such variables.
-pub const UNLOGGED_VARIABLES: [UnloggedVariable; 5] = [
+pub const UNLOGGED_VARIABLES: [UnloggedVariable; 7] = [
     UnloggedVariable { name: "block_encryption_mode", operator: "aes_", is_fixed_at_open: true },
     UnloggedVariable { name: "default_regex_flags", operator: "regexp", is_fixed_at_open: true },
     UnloggedVariable { name: "div_precision_increment", operator: " / ", is_fixed_at_open: true },
+    UnloggedVariable { name: "old_passwords", operator: "password(", is_fixed_at_open: true },
     UnloggedVariable { name: "default_week_format", operator: "week(", is_fixed_at_open: false },
+    UnloggedVariable {
+        name: "default_week_format",
+        operator: "(week from",
+        is_fixed_at_open: false,
+    },
     UnloggedVariable { name: "old_mode", operator: "cast(", is_fixed_at_open: false },
 ];
 

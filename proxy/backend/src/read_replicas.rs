@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use shardline_base::Shutdown;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
+    differing_replicas::exact_replicas,
     id::{Epoch, ShardId},
 };
 use smallvec::SmallVec;
@@ -86,7 +87,7 @@ impl ReadReplicas {
         let mut next_id = known.keys().last().map_or(FIRST_ID, |last| last.0 + 1);
         let mut all = BTreeMap::new();
         for shard in catalog.shards.values() {
-            for address in &shard.replicas {
+            for address in exact_replicas(catalog, shard) {
                 let same = |one: &&Arc<ReadReplica>| {
                     one.pool.home() == shard.id && one.address == *address
                 };

@@ -52,7 +52,16 @@ pub fn with_week_mode(sql: &[u8], mode: SqlMode, week_mode: &str) -> Option<Vec<
         (arguments.items().len() == 1 && !sql[span.clone()].iter().all(u8::is_ascii_digit))
             .then(|| (span.end..span.end, format!(", {week_mode}")))
     });
-    Some(splice(sql, calls))
+    let extractions = tokens.cursor().positions().filter_map(|mut at| {
+        let start = at.span().start;
+        let mut argument = at.eat("EXTRACT").then(|| at.group())??;
+        let span = argument.eat("WEEK FROM").then(|| argument.span())?;
+        Some([
+            (start..span.start, "WEEK(".to_owned()),
+            (span.end..span.end, format!(", {week_mode}")),
+        ])
+    });
+    Some(splice(sql, calls.chain(extractions.flatten())))
 }
 
 #[cfg(test)]
@@ -81,5 +90,13 @@ mod tests {
         let sql = "CREATE TABLE week (w INT AS (WEEK(IF(a, b, c)#) + WEEK(d, 1)), KEY week (w), KEY (week(3)))";
         let edited = with_week_mode(sql.replace('#', "").as_bytes(), SqlMode::default(), "3");
         assert_eq!(edited.unwrap(), sql.replace('#', ", 3").as_bytes());
+
+        let sql =
+            b"ALTER TABLE t ADD w INT AS (extract(week from IF(a, b, c)) + EXTRACT(DAY FROM d))";
+        let edited = with_week_mode(sql, SqlMode::default(), "3").unwrap();
+        assert_eq!(
+            edited,
+            b"ALTER TABLE t ADD w INT AS (WEEK(IF(a, b, c), 3) + EXTRACT(DAY FROM d))"
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     },
     dialect::tokens,
     error::{ImportError, Result},
-    job::{Name, ObjectKind},
+    job::{Name, ObjectKind, Settings},
     server::Server,
 };
 use shardline_binlog::{Family, literal};
@@ -258,7 +258,8 @@ fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> 
             || (is_any(at - 2, &["NEXTVAL", "LASTVAL", "SETVAL"]) && tokens.text(at - 1) == b"(")
             || (is_any(at - 1, &["INTO"]) && is_any(at - 2, &["INSERT", "REPLACE", "IGNORE"]));
         let is_likely = !may_be_alias(&name)
-            || is_any(at - 1, &["FROM", "UPDATE", "INSERT", "REPLACE", "TABLE", "TRUNCATE"])
+            || (is_any(at - 1, &["FROM"]) && !is_function_argument(tokens, at))
+            || is_any(at - 1, &["UPDATE", "INSERT", "REPLACE", "TABLE", "TRUNCATE"])
             || tokens.kind(at + 3) == Some(TokenKind::LeftParen);
         (is_certain || (is_likely && known.contains(&name))).then_some(name)
     };
@@ -274,13 +275,35 @@ fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> 
     used
 }
 
+/// Whether a token is directly inside a call that has its own `FROM`.
+fn is_function_argument(tokens: &Tokens<'_>, at: usize) -> bool {
+    let mut depth = 0;
+    let open = (1..at).rev().find(|at| {
+        match tokens.kind(*at) {
+            Some(TokenKind::RightParen) => depth += 1,
+            Some(TokenKind::LeftParen) => depth -= 1,
+            _ => {}
+        }
+        depth < 0
+    });
+    let functions = ["EXTRACT", "TRIM", "SUBSTRING", "SUBSTR", "MID"];
+    open.is_some_and(|open| functions.iter().any(|it| tokens.is_keyword(open - 1, it)))
+}
+
 /// Fails if there is a tie.
 pub(crate) async fn refuse(
     source: &mut Server,
-    databases: &[String],
+    settings: &Settings,
     catalog: &Catalog,
 ) -> Result<()> {
-    match read(source, databases, catalog).await?.found.pop_first() {
+    let mut ties = read(source, &settings.databases, catalog).await?;
+    if let Some((object, database)) = ties.outdated.pop_first().filter(|_| !settings.follows_only) {
+        return Err(ImportError::Blocked(format!(
+            "{object} has used the source's database {database} instead of the cluster's; copy the rows that \
+             it has written there, then pass --force"
+        )));
+    }
+    match ties.found.pop_first() {
         None => Ok(()),
         Some((object, database)) if source.side == Side::Cluster => {
             Err(ImportError::Blocked(format!(
@@ -301,7 +324,7 @@ mod tests {
 
     #[test]
     fn databases_are_told_from_aliases() {
-        let sql = "BEGIN INSERT INTO `a`.log SELECT EXTRACT(DAY FROM NEW.at), b.n, c.f(1) FROM t AS b; \
+        let sql = "BEGIN INSERT INTO `a`.log SELECT EXTRACT(DAY FROM NEW.at), TRIM(CHAR(9) FROM b.n), c.f(1) FROM t AS b; \
                    UPDATE d.t SET n = 1; CALL e.p(); RENAME TABLE t TO d.u; DO NEXTVAL(f.s), NEXT VALUE FOR g.s; \
                    PREPARE s FROM 'UPDATE b.t SET n = 1'; END";
         let known = ["b", "c", "d"].map(str::to_owned).into();

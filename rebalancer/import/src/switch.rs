@@ -141,9 +141,8 @@ impl Link {
         let mut primary = self.sides.writer(self.origin.side).open().await?;
         let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
         if !force {
-            let (databases, catalog) =
-                (&tracker.job.settings.databases, tracker.importer.fresh_catalog().await?);
-            other_databases::refuse(&mut self.origin, databases, &catalog).await?;
+            let catalog = tracker.importer.fresh_catalog().await?;
+            other_databases::refuse(&mut self.origin, &tracker.job.settings, &catalog).await?;
         }
         if is_cutover {
             if !force {

@@ -157,9 +157,12 @@ impl JobRun {
         self.driver.status.lock().remove(&ended);
         match (&mut task.handle).await {
             Ok(Ok(())) => None,
-            // The step may have begun before the cancellation, so a new task tries that once.
-            Ok(Err(error)) if wish == DesiredState::Cancel && task.wish != wish => {
-                tracing::warn!(job = %self.id, %error, "a step failed while its job was cancelled");
+            // The step may have begun before the job was told to end, so a new task tries that once.
+            Ok(Err(error))
+                if matches!(wish, DesiredState::Cancel | DesiredState::Finish)
+                    && task.wish != wish =>
+            {
+                tracing::warn!(job = %self.id, %error, "a step failed while its job was ended");
                 None
             }
             Ok(Err(error)) => {

@@ -194,7 +194,13 @@ mod slow {
         run(0, "shard switchover s1 --to s1-r2 --yes").await?;
         assert_refused().await?;
         assert!(named_tables(&run(2, "inspect data check").await?).contains(&"stale"));
-        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+
+        // The recycle bin could bring the rows back.
+        sql::run(&mut client, &["DROP TABLE stale, used"]).await?;
+        assert!(run(2, "inspect data check").await?.contains("recycled table d.stale"));
+        for table in ["stale", "used"] {
+            run(0, &format!("table purge d.{table} --yes")).await?;
+        }
         run(0, "inspect data check").await?;
         run(0, "shard switchover s1 --yes").await.map(drop)
     }

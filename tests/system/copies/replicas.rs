@@ -1,8 +1,8 @@
 //! A new replica does not disturb clients, and the data check finds one that differs.
 
-use crate::operations::ends_with;
+use crate::{durability::restarted_history::wait_until_archived, operations::ends_with};
 use anyhow::{Result, ensure};
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, folder::Folder, sql};
 
 mod slow {
     use super::*;
@@ -79,5 +79,23 @@ async fn the_data_check_finds_rows_that_differ_on_a_replica() -> Result<()> {
     ] {
         ensure!(report.contains(finding), "{report}");
     }
+
+    // Neither a read nor a dump uses it.
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["SET shardline_read_from = 'replica'"]).await?;
+    let (folder, read) = (Folder::new()?, "SELECT id FROM d.t ORDER BY id");
+    let archive = folder.path().join("archive");
+    let path = archive.display().to_string();
+    ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
+    ensure!(sql::rows(&mut client, read).await? == [["1"], ["3"]]);
+    wait_until_archived(&archive).await?;
+    ensure!(sql::rows(&mut client, read).await? == [["1"], ["3"]]);
+    let recovered = UpCluster::start(&["--archive", &path], None).await?;
+    ensure!(sql::rows(&mut recovered.connect().await?, read).await? == [["1"], ["3"]]);
+
+    // The next replica is a copy, since a replay of the binary log would differ too.
+    ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+    let mut replica = cluster.connect_shard("s1-r2").await?;
+    ensure!(sql::rows(&mut replica, read).await? == [["1"], ["3"]]);
     Ok(())
 }

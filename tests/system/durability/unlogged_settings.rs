@@ -35,6 +35,7 @@ async fn replicas_build_the_same_tables() -> Result<()> {
         "CREATE TABLE t (id INT PRIMARY KEY, day DATE, at TIME)",
         "INSERT INTO t VALUES (1, '2021-01-03', '10:00')",
         "ALTER TABLE t ADD w INT DEFAULT (WEEK(day))",
+        "ALTER TABLE t ADD extracted INT DEFAULT (EXTRACT(WEEK FROM day))",
         "SET default_storage_engine = MyISAM",
         "CREATE TABLE long_key (a INT, b INT AUTO_INCREMENT, PRIMARY KEY (a, b))",
         "SET default_storage_engine = InnoDB, innodb_ft_enable_stopword = 0",
@@ -61,6 +62,9 @@ async fn replicas_build_the_same_tables() -> Result<()> {
         sql::run(&mut client, &more).await?;
         let matches = "ALTER TABLE t ADD matches INT DEFAULT (CONCAT(id, '\n') REGEXP '1.')";
         ensure!(sql::error_of(&mut client, matches).await? == 1674);
+        sql::run(&mut client, &["SET old_passwords = 1"]).await?;
+        let hashes = "ALTER TABLE t ADD hashed TEXT DEFAULT (PASSWORD(id))";
+        ensure!(sql::error_of(&mut client, hashes).await? == 1674);
         let rows = sql::rows(&mut client, "SELECT w, CONCAT(at) FROM t").await?;
         ensure!(rows == [["53", "0000-00-00 10:00:00"]], "{rows:?}");
     }

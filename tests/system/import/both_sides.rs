@@ -44,9 +44,10 @@ mod slow {
         assert_eq!(sql::error_of(&mut client, "SELECT * FROM ledger.dropped").await?, 1146);
         assert_eq!(sql::error_of(&mut client, "SELECT ledger.gone()").await?, 1305);
 
-        let in_transaction = ["BEGIN", "INSERT INTO t VALUES (1)", "CALL ledger.fill", "COMMIT"];
-        sql::run(&mut client, &in_transaction).await?;
-        assert_eq!(sql::value(&mut client, "SELECT MAX(n) FROM t").await?, "20");
+        sql::run(&mut client, &["BEGIN", "INSERT INTO t VALUES (1)"]).await?;
+        assert_eq!(sql::error_of(&mut client, "CALL ledger.fill").await?, 1235);
+        sql::run(&mut client, &["COMMIT"]).await?;
+        assert_eq!(sql::rows(&mut client, "SELECT n FROM t ORDER BY n").await?, [["1"]]);
 
         sql::run(&mut client, &["USE ledger"]).await?;
         for statement in [
@@ -88,6 +89,13 @@ mod slow {
         sql::run(&mut cluster.connect().await?, &child).await?;
         let report = import.ends_with(5, &check).await?;
         assert!(report.contains("the foreign key of audit.child"), "{report}");
+
+        // One that appears after the start stops the cutover.
+        sql::run(&mut cluster.connect().await?, &["DROP TABLE audit.child"]).await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        source.run(&audit).await?;
+        let refusal = import.ends_with(1, "cutover 1 --yes").await?;
+        assert!(refusal.contains("shop.logs has used the source's database audit"), "{refusal}");
         Ok(())
     }
 

@@ -1,5 +1,5 @@
-//! Records that a replica could not apply a shard's binlog. A recovery from an earlier dump may fail at
-//! the same event, so the archive takes a new one.
+//! Records that a replica could not apply a shard's binlog, or has other rows than its primary. A recovery
+//! from an earlier dump may have the same fault, so the archive takes a new one.
 
 use shardline_model::{
     catalog::Catalog,

@@ -10,7 +10,7 @@ use shardline_codec::{
     generated::{UTC, set_time_zone},
     virtual_index::zone_dependent_indexes,
 };
-use shardline_failover::differing;
+use shardline_model::differing_replicas;
 use shardline_model::{
     catalog::{ServerAddress, Shard, Table},
     supervision::NoteKind,
@@ -65,7 +65,7 @@ impl Operations {
         let is_due = || {
             let now = control.meta.catalog();
             now.shards.get(&shard.id).is_some_and(|it| **it == *shard)
-                && !differing::differs(&now, shard, &name)
+                && !differing_replicas::differs(&now, shard, &name)
         };
         let Some(supervisor) = self.topology.supervisor.get().filter(|it| it.leads() && is_due())
         else {
@@ -76,7 +76,7 @@ impl Operations {
             Servers { primary, replica: Session::on_server(replica, &control.account).await? };
         let schema = servers.primary.read_table(&table.database, &table.name).await?;
         if has_other_index_entries(&mut servers, &schema).await? && is_due() {
-            for change in differing::record(&control.catalog(), shard, &name, true) {
+            for change in differing_replicas::record(&control.catalog(), shard, &name, true) {
                 control.propose(change).await?;
             }
             let text = format!("{}.{} on {name}: {FINDING}", table.database, table.name);

@@ -6,11 +6,12 @@ use super::{
 };
 use crate::control::ControlPlane;
 use shardline_admin::{error::OperationError, server::place};
-use shardline_backup::logical::session::Session;
-use shardline_failover::differing;
+use shardline_backup::{archive::failed_replay, logical::session::Session};
 use shardline_model::{
     catalog::{Shard, Table},
+    differing_replicas, replay,
     sql::quote_string,
+    swap::INTERNAL_DATABASE,
 };
 use shardline_replicate::{
     chunk::KeyedTable,
@@ -88,7 +89,7 @@ pub(super) enum Scope {
 /// its primary may give them other values.
 pub(super) async fn suspect(control: &ControlPlane, shard: &Shard) -> Result<(), OperationError> {
     for name in shard.replicas.iter().map(place) {
-        for change in differing::record(&control.catalog(), shard, &name, true) {
+        for change in differing_replicas::record(&control.catalog(), shard, &name, true) {
             control.propose(change).await?;
         }
     }
@@ -101,7 +102,7 @@ pub(super) async fn check(control: &ControlPlane, scope: Scope) -> Vec<ObjectRep
     for shard in control.catalog().shards.values() {
         for address in &shard.replicas {
             if scope == Scope::Suspects
-                && !differing::differs(&control.catalog(), shard, &place(address))
+                && !differing_replicas::differs(&control.catalog(), shard, &place(address))
             {
                 continue;
             }
@@ -109,7 +110,11 @@ pub(super) async fn check(control: &ControlPlane, scope: Scope) -> Vec<ObjectRep
             let Ok(replica) = Session::on_server(address, &control.account).await else { continue };
             let object = format!("replica {} of {}", place(address), shard.name);
             let mut report = ObjectReport { object, ..ObjectReport::default() };
-            if let Err(error) = check_replica(control, shard, replica, &mut report).await {
+            let is_suspect =
+                differing_replicas::differs(&control.catalog(), shard, &place(address));
+            if let Err(error) =
+                check_replica(control, shard, replica, is_suspect, &mut report).await
+            {
                 report.set_error(&error.message);
             }
             if let Err(error) = record(control, shard, place(address), &report).await {
@@ -129,18 +134,27 @@ async fn record(
     report: &ObjectReport,
 ) -> Result<(), OperationError> {
     let differs = report.inconsistent > 0;
+    let is_new = !differing_replicas::differs(&control.catalog(), shard, &name);
     if differs || report.error.is_none() {
-        for change in differing::record(&control.catalog(), shard, &name, differs) {
+        for change in differing_replicas::record(&control.catalog(), shard, &name, differs) {
             control.propose(change).await?;
         }
+    }
+    if differs {
+        // The binary log may not give the primary's rows either.
+        control.propose_latest(|it| (!replay::is_forbidden(it)).then(replay::forbid)).await?;
+        // The archive's last dump may be of this replica.
+        control.propose_latest(|it| is_new.then(|| failed_replay::mark(it, shard.id))).await?;
     }
     Ok(())
 }
 
+/// A replica that `is_suspect` passes only with the rows that an undrop or a revert could bring back.
 async fn check_replica(
     control: &ControlPlane,
     shard: &Shard,
     replica: Session,
+    is_suspect: bool,
     report: &mut ObjectReport,
 ) -> Result<(), OperationError> {
     let primary = Session::on_server(&shard.primary, &control.account).await?;
@@ -152,10 +166,29 @@ async fn check_replica(
             ));
         }
     }
-    let tables: Vec<_> = control.catalog().tables().filter(|it| !it.is_view()).cloned().collect();
-    for table in tables {
+
+    let catalog = control.catalog();
+    let named = |table: &Table| format!("{}.{}", table.database, table.name);
+    let mut tables = Vec::from_iter(
+        catalog.tables().filter(|it| !it.is_view()).map(|it| (named(it), it.clone())),
+    );
+    if is_suspect {
+        let recycled = catalog.recycle_bin.tables.iter();
+        for entry in recycled.filter(|it| !it.is_purging && it.shards.contains(&shard.id)) {
+            let (database, name) = (INTERNAL_DATABASE.to_owned(), entry.stored_as.clone());
+            let stored = Table { database, name, ..Table::clone(&entry.table) };
+            tables.push((format!("recycled table {}", named(&entry.table)), stored.into()));
+        }
+        if catalog.schema_changes.values().any(|it| it.work.shadow.is_some()) {
+            report.set_error(
+                "an online ALTER TABLE has a second copy of its table; finish it, and check again",
+            );
+        }
+    }
+    drop(catalog);
+
+    for (name, table) in tables {
         servers.catch_up().await?;
-        let name = format!("{}.{}", table.database, table.name);
         let mut add = |finding: String| report.add_inconsistent(&format!("{name}: {finding}"));
         if let Err(error) = check_table(&mut servers, &table, &mut add).await {
             report.set_error(&format!("{name}: {}", error.message));

@@ -12,9 +12,9 @@ use shardline_admin::{
 };
 use shardline_base::unix_s;
 use shardline_config::{SharedSettings, planner::confirmations::unconfirmed_tables};
-use shardline_failover::differing::differs;
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
+use shardline_model::differing_replicas::differs;
 use shardline_model::result_settings::{NAMED_ZONES_SQL, ResultSettings};
 use shardline_monitor::inspection::{
     certificate,

@@ -9,7 +9,6 @@ use shardline_admin::{error::OperationError, server::place};
 use shardline_failover::{
     Supervisor, SupervisorError, SwitchoverResult,
     claim::{Claim, Premise},
-    differing,
     member::{Member, MemberError},
     probe::ServerStatus,
     provision::{USER_TABLES, needs_copy, provision},
@@ -19,6 +18,7 @@ use shardline_failover::{
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
+    differing_replicas,
     retention_clock::RetentionClock,
     supervision::FailoverPolicy,
 };
@@ -332,7 +332,7 @@ impl Topology {
                     .hint("use an empty server, or a copy of the primary with its GTID state"));
             }
             self.control
-                .propose_latest(|catalog| differing::forget(catalog, &place(address)))
+                .propose_latest(|catalog| differing_replicas::forget(catalog, &place(address)))
                 .await?;
             let is_local = self.local.get().is_some_and(|it| it.runs(address));
             if reuses_id

@@ -117,7 +117,10 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
     }
     for (name, wanted) in required {
         if let Some(value) = own.get(name).filter(|value| *value != wanted) {
-            let fix = format!("Set {name}='{wanted}' on the source, and reconnect its clients.");
+            let fix = match name == "log_slave_updates" && settings.primary.is_none() {
+                true => "A read-only source may be a replica. Set log_slave_updates='ON', or read_only='OFF' if it is none.".to_owned(),
+                false => format!("Set {name}='{wanted}' on the source, and reconnect its clients."),
+            };
             report.add(Obstacle, "binlog", format!("The source has {name}='{value}'."), fix);
         }
     }

@@ -1,9 +1,8 @@
 //! The replicas whose rows differed from their primary's at their seeding or in the last data check, or that
 //! a manual repair may have changed. Their GTIDs do not show that, and only the operator can tell which server is right.
 
-use shardline_admin::server::place;
-use shardline_model::{
-    catalog::{Catalog, Shard},
+use crate::{
+    catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     id::Epoch,
 };
@@ -11,6 +10,10 @@ use shardline_model::{
 /// The kind of the records. Each has a server's `host:port` as its name, and its primary's at that time as
 /// its text. The servers without a record have the same rows, whichever is the primary.
 const KIND: &str = "differing-replicas";
+
+fn place(address: &ServerAddress) -> String {
+    format!("{}:{}", address.host, address.port)
+}
 
 fn version(catalog: &Catalog, name: &str) -> Option<Epoch> {
     Some(catalog.records.get(KIND)?.get(name)?.version)
@@ -22,9 +25,12 @@ pub fn differs(catalog: &Catalog, shard: &Shard, name: &str) -> bool {
     version(catalog, name).or_else(|| version(catalog, &place(&shard.primary))).is_some()
 }
 
-/// Why such a replica is promoted only if the operator names it.
-pub(crate) fn finding(name: &str) -> String {
-    format!("the data check has not passed for {name}, whose rows may differ from the primary's")
+/// The replicas of a shard that are not known to differ.
+pub fn exact_replicas<'c>(
+    catalog: &'c Catalog,
+    shard: &'c Shard,
+) -> impl Iterator<Item = &'c ServerAddress> {
+    shard.replicas.iter().filter(|it| !differs(catalog, shard, &place(it)))
 }
 
 /// The changes, in order, that record the result of comparing the replica `name` with its primary.
