@@ -1,9 +1,9 @@
 //! Finds what the candidates for promotion lack although their GTIDs do not show it. No I/O.
 
 use crate::{candidates::Candidate, missing_tables::TableNames};
-use shardline_model::differing_replicas::differs;
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
+    differing_replicas::differs,
     schema::SchemaObject,
     sql::quote_qualified,
 };

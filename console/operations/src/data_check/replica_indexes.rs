@@ -10,9 +10,9 @@ use shardline_codec::{
     generated::{UTC, set_time_zone},
     virtual_index::zone_dependent_indexes,
 };
-use shardline_model::differing_replicas;
 use shardline_model::{
     catalog::{ServerAddress, Shard, Table},
+    differing_replicas,
     supervision::NoteKind,
 };
 use shardline_replicate::verify::{
