@@ -49,8 +49,12 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub const USER_TABLES: &str = "SELECT 1 FROM information_schema.tables WHERE table_schema NOT IN \
      ('mysql', 'sys', 'information_schema', 'performance_schema', '_shardline') LIMIT 1";
 
-/// Whether a replica that this process does not run is empty, and must get a copy. A binlog that starts
-/// at its first file proves nothing: the rows may be older, or loaded with `sql_log_bin = 0`.
+/// Finds a table for which a clone would log an errant `TRUNCATE`, and be rebuilt again.
+pub(crate) const MEMORY_TABLE: &str = "SELECT table_schema, table_name FROM information_schema.tables \
+     WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE' LIMIT 1";
+
+/// Whether a replica is empty, and must get a copy. A binlog that starts at its first file proves
+/// nothing: the rows may be older, loaded with `sql_log_bin = 0`, or computed under unlogged settings.
 ///
 /// # Errors
 /// A query fails.
@@ -238,6 +242,17 @@ async fn copy_accounts(source: &mut Server, target: &mut Claim) -> Result<(), Op
         target.execute(&format!("GRANT {role} TO {user}@{host}{option}")).await?;
     }
     Ok(())
+}
+
+/// Whether a copy of the server gives a usable replica. MySQL's clone needs InnoDB tables.
+///
+/// # Errors
+/// A query fails.
+pub async fn can_copy(source: &mut Server) -> Result<bool, OperationError> {
+    let version = source.texts("SELECT VERSION()").await?.concat().concat();
+    Ok(Dialect::of(&version) == Dialect::Mariadb
+        || (uncloned_table(source).await?.is_none()
+            && source.texts(MEMORY_TABLE).await?.is_empty()))
 }
 
 /// Fails unless a clone of a MySQL server would have all of its rows.

@@ -7,7 +7,7 @@ use crate::{
     claim::{Claim, Premise},
     gtid::GtidHistory,
     probe::{ServerProbe, ServerStatus, ShardProbe},
-    provision::{USER_TABLES, empty, provision, require_clonable},
+    provision::{MEMORY_TABLE, USER_TABLES, empty, provision, require_clonable},
     readable::{self, Coverage},
     record::GroupRecord,
     salvage,
@@ -39,10 +39,6 @@ use tokio::task::JoinHandle;
 
 /// Minimum interval between attempts to rebuild a replica.
 const REBUILD_PAUSE: Duration = Duration::from_secs(10);
-
-/// Finds a table for which a clone would log an errant `TRUNCATE`, and be rebuilt again.
-const MEMORY_TABLE: &str = "SELECT table_schema, table_name FROM information_schema.tables \
-     WHERE engine = 'MEMORY' AND table_type = 'BASE TABLE' LIMIT 1";
 
 /// Why a replica is rebuilt.
 #[derive(PartialEq, Eq)]

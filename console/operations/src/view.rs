@@ -19,6 +19,9 @@ pub struct ShardView {
     /// Addresses of the replicas.
     #[serde(default)]
     pub replicas: Vec<String>,
+    /// The replicas whose rows may differ from the primary's, which are not promoted automatically.
+    #[serde(default)]
+    pub differing_replicas: Vec<String>,
     /// Kind and start epoch of the primary change in progress; null if there is none.
     #[serde(default)]
     pub handover: Option<String>,

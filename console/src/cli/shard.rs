@@ -169,6 +169,12 @@ pub(super) fn print_shard(shard: &ShardView, output: Output) -> Result<(), Failu
     if !shard.replicas.is_empty() {
         println!("Replicas: {}", shard.replicas.join(", "));
     }
+    for replica in &shard.differing_replicas {
+        println!(
+            "Replica {replica} may differ from the primary, and is not promoted automatically; \
+             `shardline inspect data check` lists the rows"
+        );
+    }
     if let Some(handover) = &shard.handover {
         println!("Primary handover in progress: {handover}");
     }

@@ -24,6 +24,20 @@ mod slow {
         ensure!(sql::value(&mut damaged, "SELECT e FROM d.t").await? == "2020-02-01");
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_local_replica_has_the_rows_that_the_binlog_lacks() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let setup = ["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let unlogged = ["SET sql_log_bin = 0", "INSERT INTO d.t VALUES (7)"];
+        sql::run(&mut cluster.connect_shard("s1").await?, &unlogged).await?;
+
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+        let mut replica = cluster.connect_shard("s1-r1").await?;
+        ensure!(sql::rows(&mut replica, "SELECT id FROM d.t").await? == [["7"]]);
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

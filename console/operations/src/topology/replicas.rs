@@ -11,7 +11,7 @@ use shardline_failover::{
     claim::{Claim, Premise},
     member::{Member, MemberError},
     probe::ServerStatus,
-    provision::{USER_TABLES, needs_copy, provision},
+    provision::{USER_TABLES, can_copy, needs_copy, provision},
     record::GroupRecord,
     switchover::is_called,
 };
@@ -335,9 +335,11 @@ impl Topology {
                 .propose_latest(|catalog| differing_replicas::forget(catalog, &place(address)))
                 .await?;
             let is_local = self.local.get().is_some_and(|it| it.runs(address));
+            let mut source = self.control.server(&shard.name, &shard.primary).await?;
+            let prefers_replay = is_local && !can_copy(&mut source).await?;
             if reuses_id
                 || shardline_model::replay::is_forbidden(&self.control.catalog())
-                || (!is_local && needs_copy(&mut primary, &mut replica).await?)
+                || (!prefers_replay && needs_copy(&mut primary, &mut replica).await?)
                 || !primary.can_seed_from_log().await?
             {
                 let target = self.claim(shard, address).await?;

@@ -212,6 +212,9 @@ fn catalog_view(catalog: &Catalog, shard: &Shard) -> ShardView {
         ..ShardView::default()
     };
     (view.replicas, view.handover) = super::replicas::places(catalog, shard);
+    let differs =
+        |name: &&String| shardline_model::differing_replicas::differs(catalog, shard, name);
+    view.differing_replicas = view.replicas.iter().filter(differs).cloned().collect();
     for group in catalog.groups.values() {
         match &group.placement {
             Placement::Hash(map) => {
