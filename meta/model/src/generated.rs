@@ -2,7 +2,7 @@
 
 use crate::{
     catalog::{Column, Table},
-    replay::UNLOGGED_VARIABLES,
+    replay::{UNLOGGED_VARIABLES, UnloggedVariable},
     sql::quote_identifier,
 };
 use data_encoding::HEXLOWER;
@@ -62,6 +62,21 @@ impl Table {
                     && (it.name != "div_precision_increment" || keeps_all_digits(column))
             })
         })
+    }
+
+    /// Returns a generated column whose values may depend on this value of a variable that the
+    /// binary log omits.
+    pub fn column_changed_by(&self, variable: &UnloggedVariable, value: &str) -> Option<&Column> {
+        let mut users = self.generated_columns().filter(|(_, it)| it.contains(variable.operator));
+        let found = users.find(|(column, expression)| {
+            // Rounding hides the last digits of a quotient, unless an operation scales them up.
+            let is_rounded = value != "0"
+                && !keeps_all_digits(column)
+                && expression.matches(" / ").count() == 1
+                && !expression.contains(" * ");
+            variable.name != "div_precision_increment" || !is_rounded
+        });
+        found.map(|(column, _)| column)
     }
 
     /// Whether a generated column makes a date of a string. The SQL mode decides which are valid.

@@ -26,4 +26,5 @@ pub(crate) mod self_check;
 mod time_zone_log;
 mod unique_checks;
 mod unlocked_reads;
+mod unlogged_variables;
 mod views;

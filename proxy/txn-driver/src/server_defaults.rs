@@ -2,8 +2,9 @@
 
 use crate::{Distributed, isolation::Isolation};
 use futures_util::{StreamExt, stream::FuturesOrdered};
+use parking_lot::Mutex;
 use shardline_base::Shutdown;
-use shardline_model::session_defaults::SYNTAX_MODES;
+use shardline_model::{replay::is_unlogged, session_defaults::SYNTAX_MODES};
 use std::{
     collections::HashMap,
     sync::{
@@ -22,7 +23,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// If one of these changes, the pooled connections that have its old value are closed.
 const READ: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format', 'binlog_row_image', \
-     'binlog_row_value_options', 'default_week_format', 'div_precision_increment', 'lc_time_names', \
+     'binlog_row_value_options', 'block_encryption_mode', 'default_regex_flags', \
+     'default_week_format', 'div_precision_increment', 'lc_time_names', 'old_passwords', \
      'sql_mode', 'time_zone', 'transaction_isolation', 'tx_isolation')";
 
 /// The settings of the first shard that responds.
@@ -33,6 +35,8 @@ pub struct ServerDefaults {
     are_known: AtomicBool,
     /// `None` until the first attempt to read it has ended.
     sql_mode: watch::Sender<Option<String>>,
+    /// The values of the variables that the binary log omits.
+    unlogged: Mutex<HashMap<String, String>>,
 }
 
 impl ServerDefaults {
@@ -62,6 +66,16 @@ impl ServerDefaults {
         Vec::from_iter(names.filter(|it| !SYNTAX_MODES.contains(it))).join(",")
     }
 
+    /// Whether a variable that the binary log omits has this value on the servers.
+    pub fn is_default(&self, name: &str, value: &str) -> bool {
+        let is_it = |known: &String| match known.as_str() {
+            "ON" => value == "1",
+            "OFF" => value == "0",
+            known => known.eq_ignore_ascii_case(value),
+        };
+        self.unlogged.lock().get(name).is_some_and(is_it)
+    }
+
     /// Whether a server has responded. Until then, the settings are guessed.
     pub fn are_known(&self) -> bool {
         self.are_known.load(Acquire)
@@ -81,6 +95,10 @@ impl ServerDefaults {
             }
         } else if is_first && name == b"sql_mode" {
             self.sql_mode.send_replace(Some(value.to_owned()));
+        } else if let Some(name) =
+            str::from_utf8(name).ok().filter(|it| is_first && is_unlogged(it))
+        {
+            self.unlogged.lock().insert(name.to_owned(), value.to_owned());
         }
     }
 }

@@ -184,3 +184,47 @@ async fn a_later_replica_does_not_replay_an_unsafe_alter() -> Result<()> {
     ensure!(sql::value(&mut client, "SELECT part FROM d.t").await?.starts_with("0.142857142857"));
     Ok(())
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_write_that_a_replica_would_compute_differently_is_refused() -> Result<()> {
+        let cluster =
+            UpCluster::start(&["--shards", "2", "--replicas", "1", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT, g DECIMAL(30, 20) AS (n / 7) STORED) SHARD BY HASH (id)",
+            "CREATE TABLE scaled (id INT PRIMARY KEY, g DECIMAL(30, 2) AS (id / 7 * 1000000000) STORED)",
+            "CREATE TABLE rounded (id INT PRIMARY KEY, g DECIMAL(30, 2) AS (id / 7) STORED)",
+            "CREATE TABLE unstored (id INT PRIMARY KEY, g DECIMAL(30, 20) AS (id / 7) INVISIBLE)",
+            "CREATE TABLE fires (id INT PRIMARY KEY)",
+            "CREATE TRIGGER copies AFTER INSERT ON fires FOR EACH ROW INSERT INTO scaled (id) VALUES (NEW.id)",
+            "CREATE PROCEDURE p() BEGIN INSERT INTO scaled (id) VALUES (8); INSERT INTO scaled (id) VALUES (9); END",
+            "SET div_precision_increment = 4",
+            "INSERT INTO t (id, n) VALUES (1, 1), (2, 2), (3, 3)",
+            "SET div_precision_increment = 20",
+            "INSERT INTO rounded (id) VALUES (1)",
+            "INSERT INTO unstored (id) VALUES (1)",
+        ];
+        sql::run(&mut client, &setup).await?;
+
+        let is_logged = sql::value(&mut client, "SELECT VERSION()").await?.contains("10.11.");
+        for write in [
+            "INSERT INTO t (id, n) VALUES (4, 4)",
+            "UPDATE t SET n = n + 1",
+            "INSERT INTO scaled (id) VALUES (1)",
+            "INSERT INTO fires VALUES (2)",
+            "CALL p()",
+        ] {
+            match is_logged {
+                true => sql::run(&mut client, &[write]).await?,
+                false => ensure!(sql::error_of(&mut client, write).await? == 1235, "{write}"),
+            }
+        }
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+        Ok(())
+    }
+}

@@ -28,6 +28,15 @@ pub(crate) struct WriteSetEntry {
     pub(crate) replaced: Vec<ReplacedRows>,
     /// The statement needs the [`shardline_model::time_zone_log`].
     pub(crate) logs_time_zone: bool,
+    pub(crate) unlogged_uses: Vec<UnloggedUse>,
+}
+
+/// A generated column that reads a session variable which the binary log omits.
+#[derive(Clone, Debug)]
+pub(crate) struct UnloggedUse {
+    pub(crate) table: Arc<TableName>,
+    pub(crate) column: String,
+    pub(crate) variable: &'static str,
 }
 
 impl WriteSetEntry {

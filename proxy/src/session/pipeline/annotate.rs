@@ -133,7 +133,9 @@ impl Session {
         // Only one shard, the first one written, may have an unknown lock set.
         let only_locks = !traits.writes && self.exec.transaction.is_transactional();
         let logs_time_zone = super::time_zone_log::is_needed(self, template, input);
+        let unlogged_uses = super::unlogged_variables::uses(self, template, input);
         let wanted = several
+            || !unlogged_uses.is_empty()
             || logs_time_zone
             || only_locks
             || spreads
@@ -163,6 +165,7 @@ impl Session {
             unlocked,
             replaced,
             logs_time_zone,
+            unlogged_uses,
         };
         Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
     }
@@ -205,9 +208,9 @@ impl Session {
             return None;
         }
         if template.traits().writes
-            && self
-                .note(&template, &input, &plan)
-                .is_some_and(|it| it.unlocked.is_some() || it.logs_time_zone)
+            && self.note(&template, &input, &plan).is_some_and(|it| {
+                it.unlocked.is_some() || it.logs_time_zone || !it.unlogged_uses.is_empty()
+            })
         {
             return None;
         }

@@ -3,7 +3,7 @@
 use super::{
     compensated_rows, import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
-    policy, rejection, replicas, time_zone_log, unlocked_reads,
+    policy, rejection, replicas, time_zone_log, unlocked_reads, unlogged_variables,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -208,6 +208,9 @@ impl Session {
         if catalog.has_imports() {
             Box::pin(import::read_triggers(&mut self.exec, (&noted.plan, statement.sql), &catalog))
                 .await?;
+        }
+        if noted.note.as_ref().is_some_and(|it| !it.unlogged_uses.is_empty()) {
+            Box::pin(unlogged_variables::refuse_stored(&self.exec, &noted, &catalog)).await?;
         }
         if compensated_rows::may_exist(&self.exec) {
             Box::pin(compensated_rows::wait(&mut self.exec, &noted, &catalog)).await?;

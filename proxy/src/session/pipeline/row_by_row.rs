@@ -16,13 +16,13 @@ use host::SessionHost;
 use old_values::OldValues;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{
-    catalog::{Catalog, TableKind},
+    catalog::{Catalog, Table, TableKind},
     id::Epoch,
 };
 use shardline_router::{
     plan::{Plan, Rewrite, TableName, WriteEffects},
     side_effects,
-    template::Template,
+    template::{BindInput, Template},
     view::SessionView,
     write_statement::{WriteBody, WriteStatement},
 };
@@ -122,6 +122,20 @@ impl Session {
             Some(all)
         };
         template.effects(analyze)
+    }
+
+    /// The tables that a statement may write, also through triggers, functions and foreign keys.
+    pub(super) fn tables_written<'t>(
+        &self,
+        template: &'t Template,
+        input: &BindInput<'t>,
+    ) -> impl Iterator<Item = &'t Table> + use<'t> {
+        let catalog = input.catalog;
+        let direct = template.written_tables().iter();
+        let direct = direct.filter_map(move |name| catalog.table(&name.database, &name.table));
+        let effects = self.all_effects(template, input.sql, catalog);
+        let indirect = effects.into_iter().flat_map(|it| it.related.iter().chain(&it.colocated));
+        direct.chain(indirect).map(|table| &**table)
     }
 
     /// Refuses to plan a write as usual if the servers cannot handle its effects. `planned` is its

@@ -10,11 +10,7 @@ pub(super) fn is_needed(session: &Session, template: &Template, input: &BindInpu
     if session.exec.mode.is_mariadb() || !template.traits().writes {
         return false;
     }
-    let direct = template.written_tables().iter();
-    let direct = direct.filter_map(|name| input.catalog.table(&name.database, &name.table));
-    let effects = session.all_effects(template, input.sql, input.catalog);
-    let indirect = effects.into_iter().flat_map(|it| it.related.iter().chain(&it.colocated));
-    direct.chain(indirect).any(|table| table.depends_on_time_zone())
+    session.tables_written(template, input).any(|table| table.depends_on_time_zone())
 }
 
 /// Fails if a function may change the zone after it is logged.
