@@ -113,6 +113,7 @@ async fn drive(tracker: &mut Tracker) {
                 }
             }
         };
+        tracker.job.checkpoint.is_suspect |= std::mem::take(&mut tracker.owes_verification);
         let Err(error) = done else { continue };
         tracing::warn!(import = tracker.job.id, %error, "an import failed a step; retrying");
         if matches!(error, ImportError::Superseded)
@@ -213,6 +214,10 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
             tracker.save().await?;
             // A repair would erase what only the old server has. Differences there stop a rollback.
             link.verify(link.target.side != Side::Source, tracker).await?;
+            if is_first && tracker.job.checkpoint.is_suspect && link.follower.uncertain_repairs > 0
+            {
+                continue;
+            }
             tracker.job.state = if is_first { State::Ready } else { tracker.job.state };
             tracker.save().await?;
             continue;
@@ -314,6 +319,9 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
                 .note("The copy may lack earlier changes too: a verification was due.".to_owned());
         }
     }
+    if request == Request::Finish && tracker.job.checkpoint.is_suspect {
+        tracker.job.note("The old server may differ: a verification was due.".to_owned());
+    }
     forget(tracker).await?;
     let job = &mut tracker.job;
     job.state = if request == Request::Cancel { State::Cancelled } else { State::Finished };
@@ -341,11 +349,14 @@ async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
     link.create_triggers(&triggers, tracker).await
 }
 
-/// Removes the records of accounts and rehearsals, and the cluster binlog if only this import needed it.
+/// Removes the records of accounts, cascades and rehearsals, and the cluster binlog if only this import needed it.
 async fn forget(tracker: &mut Tracker) -> Result<()> {
     let (importer, id) = (tracker.importer.clone(), tracker.job.id);
     accounts::forget(&importer, id).await?;
     let catalog = importer.fresh_catalog().await?;
+    if let Some(change) = crate::follow::cascades::forget(&catalog, id) {
+        importer.meta.propose(change).await?;
+    }
     for (name, from) in rehearsal::records(&catalog, id) {
         let kind = rehearsal::KIND.to_owned();
         // A proxy that has just written its record drops it itself.

@@ -1,10 +1,11 @@
 //! Applies the origin's binlog to the target.
 //!
 //! Every row change is written as "delete the old key, replace the new row". That is correct for a
-//! row in any later state too, so the copy needs no snapshot and a checkpoint may lag. A schema
-//! change that cannot be replayed exactly makes its tables be copied again.
+//! row in any later state too, so the copy needs no snapshot and a checkpoint may lag. Only
+//! [`cascades`] are not. A schema change that cannot be replayed exactly makes its tables be copied again.
 
 mod batch;
+pub(crate) mod cascades;
 mod direct_writes;
 mod orphans;
 mod reader;
@@ -23,6 +24,7 @@ use crate::{
     writer::{self, Destination},
 };
 use batch::Batch;
+use cascades::CascadeLog;
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
@@ -54,6 +56,11 @@ const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 pub(crate) struct Follower {
     reader: Option<Reader>,
     scan: Option<direct_writes::Scan>,
+    cascades: CascadeLog,
+    /// Whether a cascade has been applied since this was last cleared.
+    pub(crate) has_cascaded: bool,
+    /// How many verifications in a row have repaired rows beside cascades.
+    pub(crate) uncertain_repairs: u32,
     /// Whether the origin has logged no statement that may change an account since they were read.
     pub(crate) has_current_accounts: bool,
     /// The sessions that work off the first backlog.
@@ -155,10 +162,15 @@ impl Link {
         Ok(false)
     }
 
-    async fn next_logged(&mut self, tracker: &Tracker, wait: Duration) -> Result<Option<Logged>> {
+    async fn next_logged(
+        &mut self,
+        tracker: &mut Tracker,
+        wait: Duration,
+    ) -> Result<Option<Logged>> {
         let reader = match &mut self.follower.reader {
             Some(reader) => reader,
             None => {
+                self.follower.cascades.resume(tracker).await?;
                 let (job, origin) = (&tracker.job, self.sides.reader(self.origin.side));
                 let reader =
                     Reader::open(origin, &job.checkpoint.position, &job.settings.databases);
@@ -254,6 +266,16 @@ impl Link {
             tracker.job.checkpoint.is_suspect |= !is_exact;
             changes.into_iter().for_each(|it| batch.add(it));
         }
+        // The first verification follows in any case.
+        let cascaded = batch.cascaded.take().filter(|_| tracker.job.state != State::CatchingUp);
+        if let Some((first, _)) = &cascaded {
+            self.follower.has_cascaded = true;
+            let checkpoint = &mut tracker.job.checkpoint;
+            if !checkpoint.is_suspect && checkpoint.has_later_copy(first) {
+                checkpoint.is_suspect = true;
+                tracker.save().await?;
+            }
+        }
         if tracker.job.state == State::CatchingUp {
             // The target is not consistent yet, so a batch need not be atomic.
             let writers = match &mut self.follower.writers {
@@ -282,10 +304,16 @@ impl Link {
             if let Err(error) = self.protect_direct_writes(&tables, tracker).await {
                 return self.target.run("ROLLBACK").await.and(Err(error));
             }
+            if let Some((_, last)) = &cascaded {
+                self.follower.cascades.record(Some(last.clone()), tracker).await?;
+            }
             self.target.commit().await?;
             tracker.job.checkpoint.is_suspect |= std::mem::take(&mut self.target.has_guessed_zone);
         }
         reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
+        if cascaded.is_some() {
+            tracker.save().await?;
+        }
         Ok(())
     }
 

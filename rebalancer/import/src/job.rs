@@ -443,6 +443,12 @@ impl Checkpoint {
             || self.recopied.iter().any(|Recopied(name, _, end)| name == table && at.precedes(end))
     }
 
+    /// Whether any table's copy may have transactions after the one at `at`.
+    pub(crate) fn has_later_copy(&self, at: &Position) -> bool {
+        at.precedes(&self.copied_at)
+            || self.recopied.iter().any(|Recopied(.., end)| at.precedes(end))
+    }
+
     pub(crate) fn advance(&mut self, to: Position) {
         self.recopied.retain(|Recopied(.., end)| to.precedes(end));
         self.position = to;

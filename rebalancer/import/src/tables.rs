@@ -302,6 +302,13 @@ fn cascading_children(catalog: &Catalog, parent: &Name) -> Vec<Name> {
     children.map(|(child, _)| Name(child.database.clone(), child.name.clone())).collect()
 }
 
+/// Whether a change in these databases can cascade.
+pub(crate) fn has_cascades(catalog: &Catalog, databases: &[String]) -> bool {
+    let tables = catalog.tables().filter(|it| databases.contains(&it.database));
+    let mut keys = tables.flat_map(|it| it.foreign_keys());
+    keys.any(|key| [key.on_delete, key.on_update] != [ReferentialAction::Restrict; 2])
+}
+
 /// Returns `tables` and the tables that their changes cascade to, parents first. A cascade then
 /// either happened before its child rows were copied, or finds its parent row when it is replayed.
 pub(crate) fn copy_order(catalog: &Catalog, databases: &[String], tables: &[Name]) -> Vec<Name> {

@@ -25,6 +25,8 @@ pub(crate) struct Tracker {
     /// The state in memory. It describes only what has happened.
     pub(crate) job: Job,
     pub(crate) throttle: Arc<JobThrottle>,
+    /// Set while a verification has taken the checkpoint's suspicion, which stays stored until that ends.
+    pub(crate) owes_verification: bool,
     saved: (Job, Epoch, Instant),
 }
 
@@ -49,16 +51,19 @@ impl Tracker {
         Self {
             importer,
             throttle: Arc::default(),
+            owes_verification: false,
             saved: (job.clone(), version, Instant::now()),
             job,
         }
     }
 
     pub(crate) async fn save(&mut self) -> Result<()> {
-        if self.job != self.saved.0 {
-            let change = job::put(JOBS, self.job.id.to_string(), Some(self.saved.1), &self.job);
+        let mut job = self.job.clone();
+        job.checkpoint.is_suspect |= self.owes_verification;
+        if job != self.saved.0 {
+            let change = job::put(JOBS, job.id.to_string(), Some(self.saved.1), &job);
             let epoch = self.importer.meta.propose(change).await?.epoch;
-            self.saved = (self.job.clone(), epoch, Instant::now());
+            self.saved = (job, epoch, Instant::now());
         }
         Ok(())
     }

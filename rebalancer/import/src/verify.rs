@@ -36,6 +36,8 @@ use std::{collections::BTreeSet, slice};
 const LOCKED_MAX: usize = 500;
 /// The number of rows that are read under locks before the target catches up.
 const LOCKED_AT_ONCE: usize = 16;
+/// How often a verification is repeated because it has repaired rows. A cutover has one of its own.
+const REVERIFICATIONS_MAX: u32 = 3;
 const DOCUMENTS_AT_ONCE: usize = 100;
 /// How often the follower catches up while the shards are compared.
 const CHECK_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
@@ -96,7 +98,9 @@ impl Link {
             (tracker.job.settings.databases.clone(), Verification::default());
         // A change that raises the suspicion again may be in a table that is already compared.
         let is_conclusive = repairs || self.target.side == shardline_model::import::Side::Source;
-        let was_suspect = is_conclusive && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
+        tracker.owes_verification =
+            is_conclusive && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
+        self.follower.has_cascaded = false;
         self.find_direct_writes(&mut tracker.job).await?;
         let verified = async {
             let names = |tables: Vec<crate::tables::Listed>| {
@@ -118,8 +122,13 @@ impl Link {
             Ok(())
         };
         let verified: Result<()> = verified.await;
-        tracker.job.checkpoint.is_suspect |= was_suspect && verified.is_err();
         verified?;
+        tracker.owes_verification = false;
+        // A cascade from a row that was still wrong may have missed children that were already compared.
+        let is_uncertain = result.repaired > 0 && self.follower.has_cascaded;
+        let count = &mut self.follower.uncertain_repairs;
+        *count = if is_uncertain { *count + 1 } else { 0 };
+        tracker.job.checkpoint.is_suspect |= (1..=REVERIFICATIONS_MAX).contains(count);
         if repairs {
             tracker.job.checkpoint.partial.clear();
             tracker.job.switch.written_directly.clear();

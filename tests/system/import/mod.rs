@@ -2,6 +2,7 @@
 
 mod accounts;
 mod both_sides;
+mod cascades;
 mod last_copy;
 mod legacy_objects;
 mod life;

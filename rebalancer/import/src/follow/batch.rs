@@ -27,6 +27,18 @@ pub(super) struct RowChange {
 }
 
 impl RowChange {
+    /// Whether it may have changed child rows that the binlog omits.
+    fn has_cascade(&self) -> bool {
+        self.cascades
+            && match (&self.before, &self.after) {
+                (Some(_), None) => self.shape.deletes_cascade,
+                (Some(before), Some(after)) => {
+                    self.shape.cascading.iter().any(|at| before.value(*at) != after.value(*at))
+                }
+                (None, _) => false,
+            }
+    }
+
     /// Whether the binlog omits a value that tells in which time zone the row was written.
     pub(super) fn lacks_generated_values(&self) -> bool {
         let mut generated = self.shape.written..self.shape.columns.len();
@@ -48,6 +60,8 @@ pub(super) struct Batch {
     /// The last changes, from the first one that lacks generated values, and the position of their
     /// last transaction. They are added once those are read.
     pub(super) deferred: Option<(Vec<RowChange>, Position)>,
+    /// The positions of the first and the last transaction with a cascade.
+    pub(super) cascaded: Option<(Position, Position)>,
     pub(super) tables: BTreeSet<Name>,
     /// The sequences that the origin has advanced.
     pub(super) sequences: BTreeSet<Name>,
@@ -59,6 +73,10 @@ impl Batch {
     /// Adds or defers the changes of the transaction at `at`.
     pub(super) fn add_transaction(&mut self, changes: Vec<RowChange>, at: &Position) {
         self.rows += changes.len();
+        if changes.iter().any(RowChange::has_cascade) {
+            let first = self.cascaded.take().map_or_else(|| at.clone(), |it| it.0);
+            self.cascaded = Some((first, at.clone()));
+        }
         self.bytes +=
             changes.iter().flat_map(|it| &it.after).map(|it| it.text().len()).sum::<usize>();
         if self.deferred.is_some() || changes.iter().any(RowChange::lacks_generated_values) {
@@ -70,15 +88,14 @@ impl Batch {
         }
     }
 
-    pub(super) fn add(&mut self, RowChange { shape, before, after, cascades }: RowChange) {
+    pub(super) fn add(&mut self, change: RowChange) {
+        let (cascades, RowChange { shape, before, after, .. }) = (change.has_cascade(), change);
         let old = before.as_ref().map(|row| row.key(&shape.identity));
         if after.as_ref().is_some_and(|row| self.orphans.may_include(&shape, row)) {
             self.close(None);
         }
         match (&before, &after, &old) {
-            (Some(row), None, Some(old))
-                if cascades && shape.deletes_cascade && !self.orphans.add(&shape, row) =>
-            {
+            (Some(row), None, Some(old)) if cascades && !self.orphans.add(&shape, row) => {
                 let last = self.cascades.last_mut().and_then(|(_, steps)| steps.last_mut());
                 match last.filter(|_| self.open.is_empty() && self.orphans.is_empty()) {
                     Some(Step::CascadingDelete(last, keys)) if last.name == shape.name => {
@@ -88,10 +105,7 @@ impl Batch {
                 }
                 return;
             }
-            (Some(before), Some(after), Some(old))
-                if cascades
-                    && shape.cascading.iter().any(|at| before.value(*at) != after.value(*at)) =>
-            {
+            (Some(before), Some(after), Some(old)) if cascades => {
                 self.close(Some(Step::CascadingUpdate(shape.update(old, after))));
                 // The update has changed only some columns, so the row may be under a third identity.
                 let moved = shape.identity.iter().flat_map(|at| {
