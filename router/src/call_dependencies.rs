@@ -60,6 +60,16 @@ fn named_views(pieces: &Pieces<'_>, catalog: &Catalog, database: Option<&str>) -
         .collect()
 }
 
+/// The base tables that the statement's views use, also through their functions.
+pub(crate) fn tables_of_views(
+    pieces: &Pieces<'_>,
+    catalog: &Catalog,
+    database: Option<&str>,
+) -> Vec<Arc<Table>> {
+    let tables = named_views(pieces, catalog, database);
+    collect_transitive(FunctionDependencies { tables, ..Default::default() }, catalog).tables
+}
+
 /// Whether a write to these tables, or its cascades, may need the proxy for a global index or a trigger.
 fn has_indexes_or_triggers(mut open: Vec<Arc<Table>>, catalog: &Catalog) -> bool {
     let mut seen = BTreeSet::new();

@@ -31,6 +31,7 @@ pub(crate) mod subquery_pushdown;
 pub(crate) mod tests;
 pub(crate) mod union;
 pub(crate) mod unparsed;
+mod view_write;
 
 use crate::{
     access_set::AccessSetForm,
@@ -39,7 +40,7 @@ use crate::{
     expand,
     lexer::{TokenKind, Tokens},
     parse::{self, AnalysisError, Pieces},
-    plan::{InsertId, Refusal, StatementTraits, Target},
+    plan::{InsertId, Refusal, Rewrite, StatementTraits, Target},
     planner::holds::Holds,
     search, table_refs,
     template::{FixedTargetForm, PlanForm, Template},
@@ -89,7 +90,12 @@ pub(crate) fn plan(
         None if called.is_some_and(|called| called.has_own_views) => {
             unparsed::plan(&context, &AnalysisError { reason: "a view cannot be inlined".into() })?
         }
-        None => context.form()?,
+        None => match context.form() {
+            Err(refusal) if refusal.rewrite() == Some(Rewrite::InlineViews) => {
+                view_write::plan(&context).ok_or(refusal)?
+            }
+            form => form?,
+        },
     };
     source_rows::attach(&context, &mut form);
     let holds = Holds::of(&context, &form);

@@ -3,6 +3,7 @@
 
 use super::{
     Context, compute::ComputeForm, functions, named_lock, select::ReadForm, sequence, shape,
+    view_write,
 };
 use crate::{
     access_set::AccessSetForm,
@@ -53,6 +54,25 @@ impl CandidateTables {
 
 /// Plans a statement from its identifiers alone.
 pub(crate) fn plan(context: &Context<'_>, error: &AnalysisError) -> Result<PlanForm, Refusal> {
+    plan_for_candidates(context, candidates(context), error)
+}
+
+/// Plans a statement that uses only these base tables.
+pub(super) fn plan_for_tables(
+    context: &Context<'_>,
+    tables: &[Arc<Table>],
+    error: &AnalysisError,
+) -> Result<PlanForm, Refusal> {
+    let mut candidates = CandidateTables::default();
+    tables.iter().for_each(|table| candidates.add(context, table));
+    plan_for_candidates(context, candidates, error)
+}
+
+fn plan_for_candidates(
+    context: &Context<'_>,
+    candidates: CandidateTables,
+    error: &AnalysisError,
+) -> Result<PlanForm, Refusal> {
     let pieces = context.pieces;
     let refuse = || Err(context.refuse_not_understood(error));
     let verb = (0..pieces.len()).find(|&i| !pieces.is(i, TokenKind::LeftParen)).unwrap_or(0);
@@ -63,7 +83,6 @@ pub(crate) fn plan(context: &Context<'_>, error: &AnalysisError) -> Result<PlanF
     if let Some((database, table)) = unknown_tables(context).first() {
         return Err(Refusal::unknown_table(database, table));
     }
-    let candidates = candidates(context);
     let words = 0..pieces.len();
     let assigns_variables = if reads {
         functions::leaves_values(pieces)
@@ -165,9 +184,13 @@ fn plan_full_fetch(
     }
 }
 
-/// All tables that a statement might reference.
+/// All tables that a statement might reference, and those that it might write through a view.
 pub(crate) fn tables(context: &Context<'_>) -> Vec<Arc<Table>> {
-    candidates(context).tables
+    let mut candidates = candidates(context);
+    if candidates.view {
+        view_write::base_tables(context).iter().for_each(|table| candidates.add(context, table));
+    }
+    candidates.tables
 }
 
 /// Names in table positions that are not catalog tables, built-in tables or CTEs.
