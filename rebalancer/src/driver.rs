@@ -27,7 +27,7 @@ use shardline_meta_client::{
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     change::{Change, ChangeResult},
-    id::{Epoch, Incarnation, JobId, MoveId, ShardId},
+    id::{Epoch, Incarnation, JobId, MoveId, ShardId, TableId},
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState},
     schema::SchemaChange,
 };
@@ -74,6 +74,8 @@ pub struct Driver {
     incarnation: Box<dyn Fn() -> Option<Incarnation> + Send + Sync>,
     /// Verifies that a shard without replicas has its data. Other primaries are read-only until then.
     gate: Arc<dyn Fn(ShardId) -> Admission + Send + Sync>,
+    /// Runs before a table's reshard job ends, and again if that is interrupted.
+    end_reshard: Box<dyn Fn(TableId) -> BoxFuture<'static, ()> + Send + Sync>,
     status: Mutex<BTreeMap<MoveId, MoveStatus>>,
     paces: Mutex<BTreeMap<JobId, Arc<JobThrottle>>>,
     /// Moves for which an operator has requested another verification.
@@ -94,6 +96,7 @@ impl Driver {
         settings: FlowSettings,
         incarnation: impl Fn() -> Option<Incarnation> + Send + Sync + 'static,
         gate: impl Fn(ShardId) -> Admission + Send + Sync + 'static,
+        end_reshard: impl Fn(TableId) -> BoxFuture<'static, ()> + Send + Sync + 'static,
     ) -> Arc<Self> {
         let incarnation = Box::new(incarnation);
         let (status, paces, to_verify) = (Mutex::default(), Mutex::default(), Mutex::default());
@@ -105,6 +108,7 @@ impl Driver {
             settings,
             incarnation,
             gate: Arc::new(gate),
+            end_reshard: Box::new(end_reshard),
             status,
             paces,
             to_verify,

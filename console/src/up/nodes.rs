@@ -282,7 +282,10 @@ pub async fn start_proxy(
         })?;
     let gate = supervisor.clone();
     let admit = move |shard| shardline_backend::gate::ServerGate::admit(gate.clone(), shard);
-    let driver = Driver::new(jobs, account, FlowSettings::default(), proxy.incarnation(), admit);
+    let handle = proxy.inside();
+    let end_reshard = move |table| handle.end_reshard(table);
+    let settings = FlowSettings::default();
+    let driver = Driver::new(jobs, account, settings, proxy.incarnation(), admit, end_reshard);
     operations.set_driver(driver.clone());
     operations.set_proxy_handle(proxy.inside());
     supervisor.set_incarnation(proxy.incarnation());

@@ -12,10 +12,14 @@ use crate::{
         sessions::is_question,
     },
     error::SqlError,
-    session::statements::{ddl::admin, show, transactions},
+    session::statements::{
+        ddl::{admin, temporary_row_id},
+        show, transactions,
+    },
 };
+use futures_util::future::BoxFuture;
 use shardline_meta_client::CallError;
-use shardline_model::id::{Incarnation, JobId, ProxyId};
+use shardline_model::id::{Incarnation, JobId, ProxyId, TableId};
 use shardline_router::{
     digest::Digest, lexer::SqlMode, plan::TableName, template::StatementDigest, view::SessionView,
 };
@@ -223,6 +227,18 @@ impl ProxyHandle {
     ) -> Result<JobId, SqlError> {
         let table = TableName { database: database.to_owned(), table: table.to_owned() };
         admin::start_reshard(&self.shared, &table, clause).await
+    }
+
+    /// Undoes what only a table's reshard needed, once all its rows are in place. A failure is logged,
+    /// and the table's next reshard tries again.
+    pub fn end_reshard(&self, table: TableId) -> BoxFuture<'static, ()> {
+        let shared = self.shared.clone();
+        Box::pin(async move {
+            if let Err(error) = temporary_row_id::release(&shared, table).await {
+                let error = error.message_text();
+                tracing::warn!(%table, %error, "a single table keeps its invisible primary key");
+            }
+        })
     }
 }
 

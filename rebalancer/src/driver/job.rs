@@ -218,6 +218,11 @@ impl JobRun {
             state.totals = highest(state.totals, sum);
         }
         drop(catalog);
+        if let JobKind::Full { table } = job.kind
+            && state.phase.is_over()
+        {
+            (self.driver.end_reshard)(table).await;
+        }
         let change = Change::SetJob { id: self.id, from: job.since, state };
         match self.driver.change(change).await {
             Ok(done) => done.is_some(),

@@ -27,6 +27,7 @@ mod restored_programs;
 mod resumed_restore;
 mod server_settings;
 mod single_table_ids;
+mod single_tables;
 mod statements;
 mod stopwords;
 mod typed_values;

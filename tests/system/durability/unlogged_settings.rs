@@ -224,6 +224,12 @@ mod slow {
                 false => ensure!(sql::error_of(&mut client, write).await? == 1235, "{write}"),
             }
         }
+        if is_mysql() {
+            let weeks = "CREATE TABLE weeks (day DATE PRIMARY KEY, w INT AS (EXTRACT(WEEK FROM day)) STORED)";
+            sql::run(&mut client, &[weeks, "SET default_week_format = 3"]).await?;
+            let write = "INSERT INTO weeks (day) VALUES ('2021-01-01')";
+            ensure!(sql::error_of(&mut client, write).await? == 1235);
+        }
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
         Ok(())
     }

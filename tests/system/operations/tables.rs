@@ -73,6 +73,12 @@ async fn single_tables_leave_a_shard_that_is_drained() -> Result<()> {
     ensure!(refusal.contains("d.old off the shard: it uses the MyISAM"), "{refusal}");
     let catalog = cluster.catalog().await?;
     ensure!(catalog.open_shards().len() == 2 && catalog.moves.is_empty(), "the drain has begun");
+    let partitioned =
+        "CREATE TABLE d.old (id INT) SINGLE ON s2 PARTITION BY HASH (id) PARTITIONS 2";
+    sql::run(&mut client, &["DROP TABLE d.old", partitioned]).await?;
+    let refusal = ends_with(&cluster, 5, &drain).await?;
+    ensure!(refusal.contains("partitioned, and has no primary key"), "{refusal}");
+    ensure!(cluster.catalog().await?.open_shards().len() == 2, "the drain has begun");
     sql::run(&mut client, &["DROP TABLE d.old"]).await?;
 
     let drained = ends_with(&cluster, 0, &drain).await?;

@@ -70,7 +70,7 @@ fn new_job(table: &Table) -> Change {
 }
 
 impl Topology {
-    /// Fails if one of the shard's `tables` has an engine or a history that no job can move.
+    /// Fails if one of the shard's `tables` has an engine, a history or partitions that no job can move.
     pub(super) async fn check_engines(
         &self,
         shard: &Shard,
@@ -79,14 +79,22 @@ impl Topology {
         if tables.is_empty() {
             return Ok(());
         }
-        let query = "SELECT table_schema, table_name, engine FROM information_schema.tables \
-                     WHERE engine <> 'InnoDB' OR table_type = 'SYSTEM VERSIONED'";
+        let query = "SELECT table_schema, table_name, engine, table_type FROM information_schema.tables \
+                     WHERE engine <> 'InnoDB' OR table_type = 'SYSTEM VERSIONED' \
+                     OR create_options LIKE '%partitioned%'";
         for row in self.control.server(&shard.name, &shard.primary).await?.texts(query).await? {
             let is_it = |table: &&Arc<Table>| table.database == row[0] && table.name == row[1];
             let Some(table) = tables.iter().find(is_it) else { continue };
-            let (problem, remedy) = match row[2].as_str() {
-                "InnoDB" => ("it is system-versioned".to_owned(), "DROP SYSTEM VERSIONING"),
-                engine => (format!("it uses the {engine} storage engine"), "ENGINE=InnoDB"),
+            let (problem, remedy) = match (row[2].as_str(), row[3].as_str()) {
+                ("InnoDB", "SYSTEM VERSIONED") => {
+                    ("it is system-versioned".to_owned(), "DROP SYSTEM VERSIONING")
+                }
+                ("InnoDB", _) if !table.primary_key().is_empty() => continue,
+                ("InnoDB", _) => (
+                    "it is partitioned, and has no primary key".to_owned(),
+                    "ADD PRIMARY KEY (...)",
+                ),
+                (engine, _) => (format!("it uses the {engine} storage engine"), "ENGINE=InnoDB"),
             };
             let name = quote_qualified(&table.database, &table.name);
             return Err(stays(table, &problem).hint(format!("ALTER TABLE {name} {remedy}")));

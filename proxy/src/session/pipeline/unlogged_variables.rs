@@ -9,7 +9,7 @@ use crate::{
 };
 use shardline_model::{
     catalog::Catalog,
-    replay::{self, UNLOGGED_VARIABLES},
+    replay::{self, UNLOGGED_VARIABLES, UnloggedVariable},
 };
 use shardline_router::template::{BindInput, Template};
 use std::sync::Arc;
@@ -30,7 +30,9 @@ pub(super) fn uses(
     }
 
     let mut uses = Vec::new();
-    for variable in UNLOGGED_VARIABLES.iter().filter(|it| it.is_fixed_at_open) {
+    // A definition has the mode of each WEEK(), but not that of an EXTRACT().
+    let is_read = |it: &&UnloggedVariable| it.is_fixed_at_open || it.operator == "(week from";
+    for variable in UNLOGGED_VARIABLES.iter().filter(is_read) {
         let Some(value) = exec.state.variable(variable.name).map(|it| it.plain_text()) else {
             continue;
         };

@@ -34,6 +34,7 @@ mod job_wait;
 pub(super) mod repair;
 mod reshard;
 mod reshard_keys;
+pub(crate) mod temporary_row_id;
 
 pub(super) use dry_run::dry_run_program;
 

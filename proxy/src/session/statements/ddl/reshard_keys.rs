@@ -6,6 +6,7 @@ use super::{
     change::SchemaChangeSpec,
     global_index, prepare,
     rebuild_zone::Rebuild,
+    temporary_row_id,
 };
 use crate::{
     cluster::{
@@ -66,6 +67,7 @@ pub(super) async fn prepare(
     }
     let (table, text) = definition_text(shared, name).await?;
     if row_id::is_needed(&text) && table.kind != TableKind::Broadcast {
+        temporary_row_id::record(shared, &table).await?;
         add_row_id(shared, name, &table, client_zone).await?;
     }
     let TableSharding::Sharded { columns, .. } = declared else { return Ok(()) };
@@ -86,12 +88,16 @@ async fn make(shared: &Arc<Shared>, wanted: SchemaChangeSpec) -> Result<(), SqlE
 }
 
 /// The clauses with which an ALTER TABLE keeps the table's defaults.
-async fn kept_defaults(shared: &Shared, name: &TableName) -> Result<String, SqlError> {
+pub(super) async fn kept_defaults(shared: &Shared, name: &TableName) -> Result<String, SqlError> {
     let shard = prepare::first_shard(&shared.meta.catalog())?;
     exact_definition::kept_defaults(shared, shard, name).await
 }
 
-fn altered(table: &Table, [clauses, undo]: [&str; 2], defaults: &str) -> SchemaChangeSpec {
+pub(super) fn altered(
+    table: &Table,
+    [clauses, undo]: [&str; 2],
+    defaults: &str,
+) -> SchemaChangeSpec {
     let name = schema::name_of(table);
     let sql = |clauses: &str| format!("ALTER TABLE {} {clauses}{defaults}", full_name(&name));
     let Table { columns, unique_keys, auto_increment, .. } = table.clone();
@@ -111,7 +117,7 @@ fn altered(table: &Table, [clauses, undo]: [&str; 2], defaults: &str) -> SchemaC
 }
 
 /// The session in which a rebuild keeps the table's generated values and satisfies its constraints.
-async fn rebuild_state(
+pub(super) async fn rebuild_state(
     shared: &Shared,
     name: &TableName,
     client_zone: Option<&SqlLiteral>,
