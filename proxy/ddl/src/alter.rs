@@ -11,6 +11,18 @@ use shardline_syntax::ddl::{AlterSpec, AlterTable, DropKind, Element, splice};
 /// ER_BAD_NULL_ERROR, which an INSERT gives and an ALTER TABLE does not.
 const NULL_IN_COLUMN: u16 = 1048;
 
+/// Fails as a server would if the statement drops a primary key that the client has not declared.
+pub fn check_keeps_row_id(alter: &AlterTable, table: &Table) -> Result<(), SqlError> {
+    let drops_primary_key = alter.specs.iter().any(|spec| {
+        matches!(spec, AlterSpec::Drop { kind: DropKind::Index | DropKind::Constraint, name, .. }
+            if name.eq_ignore_ascii_case("PRIMARY"))
+    });
+    match drops_primary_key && table.primary_key() == [ROW_ID] {
+        true => Err(SqlError::no_primary_key_to_drop()),
+        false => Ok(()),
+    }
+}
+
 /// Returns the statement `sql` as the shards must run it on `table`.
 pub fn for_shards(
     alter: &AlterTable,

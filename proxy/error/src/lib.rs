@@ -6,6 +6,7 @@
 mod accounts;
 mod cluster;
 mod guard;
+mod objects;
 mod policy;
 mod prepared;
 mod reads;
@@ -396,79 +397,6 @@ impl SqlError {
             format!("Table '{table}' has no shard for a row's shard key value"),
             "add a range or list (or DEFAULT) that covers the value to the table's placement",
         ))
-    }
-
-    /// A table that is not in the catalog.
-    pub fn no_such_table(database: &str, table: &str) -> Self {
-        Self::new(
-            1146,
-            b"42S02",
-            "no_such_table",
-            RetryClass::Never,
-            format!("Table '{database}.{table}' doesn't exist"),
-        )
-    }
-
-    /// CREATE TABLE of a table that already exists.
-    pub fn table_exists(table: &str) -> Self {
-        Self::new(
-            1050,
-            b"42S01",
-            "table_exists",
-            RetryClass::Never,
-            format!("Table '{table}' already exists"),
-        )
-    }
-
-    /// DROP of a table that does not exist.
-    pub fn unknown_table(names: &str) -> Self {
-        Self::new(
-            1051,
-            b"42S02",
-            "unknown_table",
-            RetryClass::Never,
-            format!("Unknown table '{names}'"),
-        )
-    }
-
-    /// A table where a view is expected, or vice versa.
-    pub fn wrong_object(database: &str, name: &str, wanted: &str) -> Self {
-        let text = format!("'{database}.{name}' is not of type '{wanted}'");
-        Self::new(1347, b"HY000", "wrong_object", RetryClass::Never, text)
-    }
-
-    /// DROP TABLE of a view.
-    pub fn is_a_view(database: &str, name: &str) -> Self {
-        let text = format!("'{database}.{name}' is a view");
-        Self::new(1965, b"42S02", "is_a_view", RetryClass::Never, text)
-    }
-
-    /// DROP VIEW of a view that does not exist.
-    pub fn unknown_view(names: &str) -> Self {
-        let text = format!("Unknown VIEW: '{names}'");
-        Self::new(number::UNKNOWN_VIEW, b"42S02", "unknown_view", RetryClass::Never, text)
-    }
-
-    /// CREATE DATABASE of a database that already exists.
-    pub fn database_exists(name: &str) -> Self {
-        Self::new(
-            1007,
-            b"HY000",
-            "database_exists",
-            RetryClass::Never,
-            format!("Can't create database '{name}'; database exists"),
-        )
-    }
-
-    /// DROP of a database that does not exist.
-    pub fn no_database_to_drop(name: &str) -> Self {
-        Self::new(
-            1008,
-            b"HY000",
-            "database_drop_missing",
-            RetryClass::Never,
-            format!("Can't drop database '{name}'; database doesn't exist"),
-        )
     }
 
     /// A database that belongs to the server or to Shardline.

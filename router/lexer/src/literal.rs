@@ -116,6 +116,9 @@ fn introduced(text: &[u8], mode: SqlMode) -> Option<Literal<'_>> {
         b"_binary" => Some(Literal::Bytes(bytes)),
         b"_utf8mb4" | b"_utf8" | b"_utf8mb3" => Some(string_literal(bytes, true)),
         b"_ucs2" | b"_utf16" | b"_utf16le" | b"_utf32" => None,
+        // These bytes are other characters there, or convert back to other bytes.
+        b"_swe7" if bytes.iter().any(|it| b"@[\\]^`{|}~\x7f".contains(it)) => None,
+        b"_sjis" if bytes.contains(&b'\\') => None,
         _ if bytes.is_ascii() => Some(string_literal(bytes, true)),
         _ => None,
     }

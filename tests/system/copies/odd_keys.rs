@@ -1,5 +1,6 @@
 //! Primary keys that a server compares otherwise than it stores them.
 
+use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use shardline_tests::{
     UpCluster,
@@ -118,6 +119,32 @@ mod slow {
             let duplicate = "INSERT INTO t VALUES (0, 9, 9, 4)";
             assert_eq!(sql::error_of(&mut client, duplicate).await?, 1062);
             sql::run(&mut client, &["INSERT INTO t VALUES (0, 9, 9, 1)", "DROP TABLE t"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn legacy_keys_are_found_by_bytes_that_look_like_ascii() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+        for (charset, byte) in [("sjis", "5C"), ("swe7", "5B"), ("swe7", "7E")] {
+            let keys = Vec::from_iter((1..10).map(|n| format!("_{charset} x'{byte}3{n}'")));
+            let rows = Vec::from_iter(keys.iter().map(|key| format!("({key}, {key})")));
+            let statements = [
+                format!(
+                    "CREATE TABLE t (k VARCHAR(9) PRIMARY KEY, u VARCHAR(9)) CHARSET {charset} SHARD BY HASH (k)"
+                ),
+                format!("INSERT INTO t VALUES {}", rows.join(",")),
+                "CREATE UNIQUE INDEX u ON t (u)".to_owned(),
+            ];
+            sql::run(&mut client, &statements).await?;
+            for (key, column) in keys.iter().flat_map(|key| [(key, "k"), (key, "u")]) {
+                let query = format!("SELECT COUNT(*) FROM t WHERE {column} = {key}");
+                ensure!(sql::value(&mut client, &query).await? == "1", "{query}");
+            }
+            ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+            sql::run(&mut client, &["DROP TABLE t"]).await?;
         }
         Ok(())
     }

@@ -67,7 +67,9 @@ mod slow {
         ends_with(&cluster, 0, &["job", "wait", &job]).await?;
         ends_with(&cluster, 0, &["rebalance", "rollback", &job, "--yes"]).await?;
         ends_with(&cluster, 0, &["job", "wait", &job]).await?;
-        sql::run(&mut client, &["ALTER TABLE keyed SINGLE ON s2"]).await?;
+        let sharded = "CREATE TABLE sharded (a INT) SHARD BY HASH (a)";
+        sql::run(&mut client, &["ALTER TABLE keyed SINGLE ON s2", sharded]).await?;
+        ensure!(sql::error_of(&mut client, "ALTER TABLE sharded DROP PRIMARY KEY").await? == 1091);
         let after = outcomes(&mut client, &probes).await;
         ensure!(before == after, "{before:#?} became {after:#?}");
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;

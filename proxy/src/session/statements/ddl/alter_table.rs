@@ -73,7 +73,9 @@ pub(super) async fn prepare(
     let mode = exec.mode;
     let parse =
         |sql: &[u8]| AlterTable::parse(sql, mode).ok_or_else(|| dry_run::not_found("ALTER TABLE"));
-    let sql = alter::for_shards(&parse(sql)?, sql, catalog, old, checks_foreign_keys(exec));
+    let written = parse(sql)?;
+    alter::check_keeps_row_id(&written, old)?;
+    let sql = alter::for_shards(&written, sql, catalog, old, checks_foreign_keys(exec));
     Box::pin(super::history_partitions::check_shards_agree(exec, catalog, (table, now), &sql))
         .await?;
     let (sql, tried) =
