@@ -144,6 +144,14 @@ mod slow {
         ends_with(&cluster, 0, &["backup", "archive", "set", "--to", &path]).await?;
         wait_until_archived(&archive).await?;
         sql::run(&mut client, &fill("logged", unique)).await?;
+        // MySQL replays a table without generated columns in the last zone that it has read.
+        let other_zone = [
+            "CREATE TABLE d.utc (id INT PRIMARY KEY, ts TIMESTAMP NULL, day DATE AS (DATE(ts)) STORED)",
+            "SET time_zone = '+00:00'",
+            "INSERT INTO d.utc (id, ts) VALUES (1, '2020-01-01')",
+            ZONE,
+        ];
+        sql::run(&mut client, &other_zone).await?;
         sql::run(&mut client, &fill("older", "CHECK (DAY(ts) = id)")).await?;
         sql::run(
             &mut client,

@@ -32,8 +32,8 @@ impl CascadeLog {
             Some(((origin, at), _)) => {
                 origin == job.origin && at.is_some_and(|it| !it.precedes(&job.checkpoint.position))
             }
-            // Earlier releases keep no record.
-            None => has_cascades(&catalog, &job.settings.databases),
+            // Earlier releases keep no record. The cluster's own binlog has the rows of its cascades.
+            None => job.origin == Side::Source && has_cascades(&catalog, &job.settings.databases),
         };
         tracker.save().await?;
         match self.version {
