@@ -17,9 +17,16 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, mem::take, sync::Arc};
 
-/// Functions that name the client's account or role.
-const ACCOUNT_FUNCTIONS: &[&str] =
-    &["USER", "SESSION_USER", "SYSTEM_USER", "CURRENT_USER", "CURRENT_ROLE"];
+/// Functions of the client's account, role or connection.
+const SESSION_FUNCTIONS: &[&str] = &[
+    "USER",
+    "SESSION_USER",
+    "SYSTEM_USER",
+    "CURRENT_USER",
+    "CURRENT_ROLE",
+    "CONNECTION_ID",
+    "LAST_INSERT_ID",
+];
 
 /// The indirect dependencies of one statement. Most statements have none.
 #[derive(Debug, Default)]
@@ -244,8 +251,8 @@ impl CallDependencies {
                 Step::View(name, shadowed::with_other_names(&pieces, catalog)),
                 Step::Uses(
                     FunctionDependencies {
-                        // A server would report the backend account.
-                        needs_proxy: functions::calls(&pieces, 0..pieces.len(), ACCOUNT_FUNCTIONS)
+                        // A server would report the backend account, and a pooled connection.
+                        needs_proxy: functions::calls(&pieces, 0..pieces.len(), SESSION_FUNCTIONS)
                             .is_some(),
                         ..uses(&pieces, &table.database)
                     },

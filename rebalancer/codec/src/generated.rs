@@ -400,7 +400,7 @@ pub struct StoredValues {
 }
 
 impl StoredValues {
-    /// Copies up to `rows` rows, in a session as for [`ZoneFinder::open`]. `None` if no value depends on the session.
+    /// Copies up to `rows` rows, in a session as for [`ZoneFinder::open`]. `None` if no column is stored.
     ///
     /// # Errors
     /// A statement fails.
@@ -409,7 +409,7 @@ impl StoredValues {
         table: &TableSchema,
         rows: usize,
     ) -> Result<Option<Self>, Q::Error> {
-        if !depends_on_time_zone(table) && !depends_on_variables(table) {
+        if table.columns.iter().all(|it| it.generated != Generated::Stored) {
             return Ok(None);
         }
         let finder = ZoneFinder::create(server, table).await?;

@@ -7,6 +7,7 @@ pub mod definition;
 pub mod generated;
 pub mod object;
 mod query;
+pub mod rounding;
 pub mod stopwords;
 pub mod virtual_index;
 

@@ -3,7 +3,7 @@
 use crate::operations::ends_with;
 use anyhow::{Result, ensure};
 use mysql_async::Conn;
-use shardline_tests::{UpCluster, sql};
+use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
 /// The outcome of each statement: its rows, or its error number.
 async fn outcomes(client: &mut Conn, statements: &[&str]) -> Vec<String> {
@@ -77,6 +77,44 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn no_value_changes_when_a_table_gets_or_loses_its_row_id() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+        let scale = "ALTER TABLE t MODIFY a DOUBLE(12, 2)";
+        let collation = "ALTER TABLE t MODIFY a VARCHAR(9) COLLATE utf8mb4_bin";
+        for (columns, value, change) in [
+            ("a DOUBLE, g INT", "1.2345", scale),
+            ("a DOUBLE, g INT AS (1) STORED", "1.2345", scale),
+            ("a DOUBLE(12, 2), g INT AS (a * 3) STORED", "1.2345", "DO 0"),
+            ("a FLOAT, g INT", "-1e-50", "DO 0"),
+            ("a VARCHAR(9), g INT AS (a = 'A') STORED", "'a'", collation),
+        ] {
+            let setup = [
+                &format!("CREATE TABLE t ({columns}) CHARSET utf8mb4 SINGLE ON s2"),
+                &format!("INSERT INTO t (a) VALUES ({value})"),
+                change,
+            ];
+            sql::run(&mut client, &setup).await?;
+            let read = "SELECT a * 1e0, ATAN2(a, -1), g FROM t";
+            let before = sql::rows(&mut client, read).await?;
+
+            let moved = sql::run(&mut client, &["ALTER TABLE t SINGLE ON s1"]).await;
+            ensure!(moved.is_ok() || change != "DO 0", "{columns}: {moved:?}");
+            wait::until("all jobs end", HANG, async || {
+                let catalog = cluster.catalog().await?;
+                ensure!(catalog.jobs.values().all(|it| it.state.phase.is_over()));
+                Ok(())
+            })
+            .await?;
+            let after = sql::rows(&mut client, read).await?;
+            ensure!(before == after, "{columns}: {before:?} became {after:?}");
+            sql::run(&mut client, &["DROP TABLE t"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn views_of_one_shard_stay_updatable_when_another_is_added() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
         let mut client = cluster.connect().await?;
@@ -124,6 +162,10 @@ mod slow {
         ];
         sql::run(&mut client, &transaction).await?;
         ensure!(sql::rows(&mut client, "SELECT id FROM t").await? == [["7"]]);
+
+        let own = "CREATE VIEW own AS SELECT * FROM t WHERE x = CONNECTION_ID() WITH CHECK OPTION";
+        sql::run(&mut client, &[own]).await?;
+        ensure!(sql::error_of(&mut client, "UPDATE own SET id = 8").await? == 1235);
 
         sql::run(&mut client, &["ALTER TABLE u SINGLE ON s2"]).await?;
         for write in ["UPDATE joined SET y = 0", "UPDATE checked SET id = 8"] {

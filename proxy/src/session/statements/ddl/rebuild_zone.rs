@@ -7,8 +7,9 @@ use crate::{
 };
 use shardline_codec::{
     Query, ReadError, SESSION,
-    definition::read_table,
+    definition::{TableSchema, read_table},
     generated::{StoredValues, set_time_zone},
+    rounding::{negative_zero_column, unrounded_column},
     virtual_index::zone_dependent_indexes,
 };
 use shardline_model::id::ShardId;
@@ -23,10 +24,12 @@ pub(super) struct Rebuild {
     pub(super) checks: Vec<String>,
     /// The zone to try before the servers' default.
     pub(super) preferred: Option<String>,
+    /// Whether the server copies its rows, instead of rebuilding it in place.
+    pub(super) copies_rows: bool,
 }
 
 impl Rebuild {
-    /// Returns a zone in which the rebuild changes nothing, if there is one.
+    /// Returns a zone in which the rebuild changes nothing, if there is one. Fails if it would round a value.
     pub(super) async fn find_zone(&self, shared: &Shared) -> Result<Option<String>, SqlError> {
         Box::pin(self.search(shared)).await.map_err(|failure| match failure {
             Failure::Sql(error) => error,
@@ -49,6 +52,7 @@ impl Rebuild {
                     SqlError::not_supported(reason, "change that column").into()
                 }
             })?;
+            self.refuse_rounding(&mut server, &schema).await?;
             let values = StoredValues::read(&mut server, &schema, usize::MAX).await?;
             copies.push((server, schema, values));
         }
@@ -79,5 +83,23 @@ impl Rebuild {
             return Ok(Some(zone));
         }
         Ok(None)
+    }
+
+    async fn refuse_rounding(
+        &self,
+        server: &mut ShardReader<'_>,
+        schema: &TableSchema,
+    ) -> Result<(), Failure> {
+        let mut column = unrounded_column(server, schema).await?;
+        if column.is_none() && self.copies_rows {
+            column = negative_zero_column(server, schema).await?;
+        }
+        let Some(column) = column else { return Ok(()) };
+        let reason = format!(
+            "column '{}' of '{}' has a value that a copy would round",
+            column.name, self.table.table
+        );
+        let hint = "make it a DOUBLE without a scale, or round it with ALTER TABLE .. FORCE, ALGORITHM=COPY";
+        Err(SqlError::not_supported(reason, hint).into())
     }
 }

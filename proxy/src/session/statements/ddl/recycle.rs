@@ -156,7 +156,7 @@ pub(crate) async fn undrop(shared: &Arc<Shared>, id: u64, name: &str) -> Result<
             TableName { database: INTERNAL_DATABASE.to_owned(), table: entry.stored_as.clone() };
         let mut shards = owners(&catalog, &entry.table);
         shards.retain(|it| entry.shards.contains(it));
-        let rebuild = Rebuild { table, shards, checks, preferred: None };
+        let rebuild = Rebuild { table, shards, checks, preferred: None, copies_rows: true };
         let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
             SqlError::not_supported(
                 "adding the table's CHECK constraints would fail or change its generated columns, which depend on \

@@ -116,10 +116,18 @@ pub(super) fn altered(
     }
 }
 
-/// The session in which a rebuild keeps the table's generated values and satisfies its constraints.
+/// What a rebuild does to the row id.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RowIdChange {
+    Add,
+    Drop,
+}
+
+/// The session in which a rebuild keeps the table's values and satisfies its constraints.
 pub(super) async fn rebuild_state(
     shared: &Shared,
     name: &TableName,
+    change: RowIdChange,
     client_zone: Option<&SqlLiteral>,
 ) -> Result<SessionState, SqlError> {
     let mut state = SessionState::new(Names::utf8mb4(), None);
@@ -132,20 +140,20 @@ pub(super) async fn rebuild_state(
     let checks = Vec::from_iter(
         ShownTable::parse(&text).zone_dependent_checks().iter().map(|it| it.condition.to_owned()),
     );
-    if checks.is_empty()
-        && !table.depends_on_session()
-        && table.generated_columns().next().is_none()
-    {
+    let has_generated = table.depends_on_session() || table.generated_columns().next().is_some();
+    let has_floats = table.columns.iter().any(|it| ["float", "double"].contains(&it.type_name()));
+    if checks.is_empty() && !has_generated && !has_floats {
         return Ok(state);
     }
     let shards = owners(&shared.meta.catalog(), &table);
     let preferred = client_zone.map(|it| it.plain_text().into_owned());
-    let rebuild = Rebuild { table: name.clone(), shards, checks, preferred };
+    let copies_rows = has_generated || change == RowIdChange::Drop;
+    let rebuild = Rebuild { table: name.clone(), shards, checks, preferred, copies_rows };
     let zone = rebuild.find_zone(shared).await?.ok_or_else(|| {
         SqlError::not_supported(
             format!(
-                "table '{}' needs a primary key, but its generated columns or CHECK constraints depend on the \
-                 settings of the sessions that wrote its rows",
+                "table '{}' needs a primary key, but a rebuild would change its stored generated values or fail \
+                 a CHECK, as if they depend on the settings of the sessions that wrote its rows",
                 name.table
             ),
             "add a primary key yourself, which computes those columns again",
@@ -161,7 +169,7 @@ pub(super) async fn add_row_id(
     table: &Table,
     client_zone: Option<&SqlLiteral>,
 ) -> Result<(), SqlError> {
-    let state = rebuild_state(shared, name, client_zone).await?;
+    let state = rebuild_state(shared, name, RowIdChange::Add, client_zone).await?;
     let defaults = kept_defaults(shared, name).await?;
     let mut table = table.clone();
     if !table.has_row_id() {

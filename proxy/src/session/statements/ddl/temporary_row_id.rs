@@ -4,7 +4,7 @@
 use super::{
     admin::{self, definition_text},
     change::SchemaChangeSpec,
-    reshard_keys::{altered, kept_defaults, rebuild_state},
+    reshard_keys::{RowIdChange, altered, kept_defaults, rebuild_state},
 };
 use crate::{
     cluster::{context::Shared, schema::name_of},
@@ -67,7 +67,7 @@ async fn drop_row_id(shared: &Arc<Shared>, table: &Table) -> Result<(), SqlError
     plain.columns.retain(|it| it.name != ROW_ID);
     plain.unique_keys.retain(|it| it.columns != [ROW_ID]);
     plain.auto_increment = counter.and_then(|it| plain.column_index(it));
-    let state = rebuild_state(shared, &name, None).await?;
+    let state = rebuild_state(shared, &name, RowIdChange::Drop, None).await?;
     let clauses = format!("DROP PRIMARY KEY, DROP {ROW_ID}");
     let dropped = altered(&plain, [&clauses, ""], &kept_defaults(shared, &name).await?);
     admin::make(shared, &state, SchemaChangeSpec { back: None, ..dropped }, |_| false).await
