@@ -44,6 +44,8 @@ pub(crate) use reader::Reader;
 /// The size at which a batch is committed, at the end of an origin's transaction.
 const BATCH_BYTES: usize = 8 << 20;
 const BATCH_ROWS: usize = 20_000;
+/// How long to wait at a time for a transaction that the origin has already logged.
+const READ_WAIT: Duration = Duration::from_secs(1);
 /// How often rows that do not match a table's definition make it be copied again.
 const MISMATCHES_MAX: u32 = 3;
 /// A schema change that is repeated finds its object, column or key present or absent.
@@ -51,11 +53,24 @@ const ALREADY_DONE: [u16; 7] = [1050, 1060, 1061, 1068, 1091, 1146, 1826];
 /// How long a schema change may take on the target.
 const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 
+/// What the target has beyond the stored checkpoint. It is kept to what one batch can repeat.
+#[derive(Default)]
+struct Unsaved {
+    rows: usize,
+    bytes: usize,
+    /// Whether it has a statement, at which a batch ends.
+    has_statement: bool,
+}
+
 /// What the follower knows besides its checkpoint.
 #[derive(Default)]
 pub(crate) struct Follower {
     reader: Option<Reader>,
     scan: Option<direct_writes::Scan>,
+    /// The end of the binlog when the reader was opened, until a batch has been read from it. The target
+    /// may have rows up to there, and a shorter batch would put older states beside them.
+    resumed_before: Option<Position>,
+    unsaved: Unsaved,
     cascades: CascadeLog,
     /// Whether a cascade has been applied since this was last cleared.
     pub(crate) has_cascaded: bool,
@@ -89,7 +104,16 @@ impl Link {
     ) -> Result<bool> {
         let (mut batch, mut wait) = (Batch::default(), wait);
         let mut reached = None::<Position>;
-        while let Some(logged) = self.next_logged(tracker, std::mem::take(&mut wait)).await? {
+        loop {
+            let logged = self.next_logged(tracker, std::mem::take(&mut wait)).await?;
+            let position = reached.as_ref().unwrap_or(&tracker.job.checkpoint.position);
+            let Some(logged) = logged else {
+                if !self.follower.resumed_before.as_ref().is_some_and(|it| position.precedes(it)) {
+                    break;
+                }
+                wait = READ_WAIT;
+                continue;
+            };
             let Logged { start, changes, statement, end, unix_s: logged_s, landmark } = logged;
             if landmark.is_some() {
                 tracker.job.checkpoint.landmark = landmark;
@@ -97,6 +121,7 @@ impl Link {
             let unfit = self.add(&mut batch, &changes, &start, tracker).await?;
             if unfit.is_some() || statement.is_some() {
                 self.commit(std::mem::take(&mut batch), Some(start.clone()), tracker).await?;
+                self.follower.unsaved.has_statement = true;
             }
             if let Some(table) = unfit {
                 return self.copy_unfit(table, tracker).await.map(|()| true);
@@ -139,7 +164,7 @@ impl Link {
         end: &Position,
     ) -> Result<()> {
         while tracker.job.checkpoint.position.precedes(end) {
-            self.apply_batch(tracker, Duration::from_secs(1), Some(end)).await?;
+            self.apply_batch(tracker, READ_WAIT, Some(end)).await?;
         }
         Ok(())
     }
@@ -171,6 +196,7 @@ impl Link {
             Some(reader) => reader,
             None => {
                 self.follower.cascades.resume(tracker).await?;
+                self.follower.resumed_before = Some(self.log.end().await?);
                 let (job, origin) = (&tracker.job, self.sides.reader(self.origin.side));
                 let reader =
                     Reader::open(origin, &job.checkpoint.position, &job.settings.databases);
@@ -255,16 +281,17 @@ impl Link {
         reached: Option<Position>,
         tracker: &mut Tracker,
     ) -> Result<()> {
+        self.follower.resumed_before = None;
+        self.limit_unsaved(&batch, tracker).await?;
         // A standby may lose its source at any time, so no row may be ahead of its sequence.
         if self.target.side == Side::Cluster && tracker.job.settings.follows_only {
             for name in &batch.sequences {
                 sequences::copy(&mut self.origin, &mut self.target, name).await?;
             }
         }
-        if let Some((mut changes, at)) = batch.deferred.take() {
-            let is_exact = Box::pin(self.read_unlogged(&mut changes, &at)).await?;
+        if batch.changes.iter().any(batch::RowChange::lacks_generated_values) {
+            let is_exact = Box::pin(self.read_unlogged(&mut batch.changes, &batch.last)).await?;
             tracker.job.checkpoint.is_suspect |= !is_exact;
-            changes.into_iter().for_each(|it| batch.add(it));
         }
         // The first verification follows in any case.
         let cascaded = batch.cascaded.take().filter(|_| tracker.job.state != State::CatchingUp);
@@ -314,6 +341,26 @@ impl Link {
         if cascaded.is_some() {
             tracker.save().await?;
         }
+        Ok(())
+    }
+
+    /// Saves the checkpoint if the first batch after a crash could end before this one does.
+    async fn limit_unsaved(&mut self, batch: &Batch, tracker: &mut Tracker) -> Result<()> {
+        if batch.rows == 0 || tracker.job.state == State::CatchingUp {
+            return Ok(());
+        }
+        let unsaved = &mut self.follower.unsaved;
+        let is_full = unsaved.has_statement
+            || unsaved.rows + batch.rows >= BATCH_ROWS
+            || unsaved.bytes + batch.bytes >= BATCH_BYTES;
+        if is_full {
+            tracker.save().await?;
+        }
+        if tracker.is_position_saved() {
+            *unsaved = Unsaved::default();
+        }
+        unsaved.rows += batch.rows;
+        unsaved.bytes += batch.bytes;
         Ok(())
     }
 
@@ -399,6 +446,10 @@ impl Link {
         };
         self.protect_direct_writes(tables, tracker).await?;
         self.follower.shapes.clear();
+        if tables.iter().any(|it| tracker.job.checkpoint.partial.contains(it)) {
+            tracker.job.checkpoint.schema_before = None;
+            return Ok(false);
+        }
         let mut definitions = String::new();
         for table in tables {
             let create = self.target.create_table(table).await?.unwrap_or_default();
@@ -412,6 +463,10 @@ impl Link {
         let now = xxh3_64(definitions.as_bytes());
         let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {
             Some(before) if before != now => return Ok(true),
+            Some(_) if statement::may_swap(query) => {
+                tracker.job.checkpoint.schema_before = None;
+                return Ok(false);
+            }
             before => before.is_some(),
         };
         tracker.save().await?;

@@ -39,6 +39,8 @@ pub(crate) struct Shape {
     pub(crate) key: Vec<usize>,
     /// The key and the shard key. `REPLACE` finds an older row only if both are the same.
     pub(crate) identity: Vec<usize>,
+    /// The `AUTO_INCREMENT` column.
+    pub(crate) counter: Option<usize>,
     /// Whether an update is a delete and an insert: a generated shard key can move the row without a
     /// change of its identity, and a global index makes `REPLACE` slow.
     pub(crate) reinserts: bool,
@@ -124,6 +126,7 @@ impl Shape {
             places.collect::<Option<Vec<_>>>().filter(|places| !places.is_empty())
         });
         let key = key.ok_or(ShapeError::NoKey)?;
+        let counter = table.auto_increment.and_then(|at| place(&table.columns[at].name));
         let (mut identity, mut cascading) = (key.clone(), Vec::new());
         let (mut reinserts, mut deletes_cascade) = (false, false);
         let mut leaves = None;
@@ -156,6 +159,7 @@ impl Shape {
             logged_at,
             key,
             identity,
+            counter,
             reinserts,
             deletes_cascade,
             leaf_cascades: leaves,

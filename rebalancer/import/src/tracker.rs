@@ -68,6 +68,10 @@ impl Tracker {
         Ok(())
     }
 
+    pub(crate) fn is_position_saved(&self) -> bool {
+        self.job.checkpoint.position == self.saved.0.checkpoint.position
+    }
+
     /// The epoch of the last save.
     pub(crate) fn saved_at(&self) -> Epoch {
         self.saved.1

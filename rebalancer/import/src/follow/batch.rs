@@ -39,6 +39,12 @@ impl RowChange {
             }
     }
 
+    /// The `AUTO_INCREMENT` values before and after it.
+    fn ids(&self) -> [Option<u64>; 2] {
+        let id = |row: &RowText| str::from_utf8(row.value(self.shape.counter?)).ok()?.parse().ok();
+        [&self.before, &self.after].map(|row| row.as_ref().and_then(id))
+    }
+
     /// Whether the binlog omits a value that tells in which time zone the row was written.
     pub(super) fn lacks_generated_values(&self) -> bool {
         let mut generated = self.shape.written..self.shape.columns.len();
@@ -53,13 +59,14 @@ type Phase = Vec<Vec<Step>>;
 /// The changes of consecutive transactions.
 #[derive(Default)]
 pub(super) struct Batch {
+    /// The changes that are not reduced yet.
+    pub(super) changes: Vec<RowChange>,
+    /// The position of their last transaction.
+    pub(super) last: Position,
     /// Changes, each with the cascades that follow them.
     cascades: Vec<(Tables, Vec<Step>)>,
     open: Tables,
     orphans: Orphans,
-    /// The last changes, from the first one that lacks generated values, and the position of their
-    /// last transaction. They are added once those are read.
-    pub(super) deferred: Option<(Vec<RowChange>, Position)>,
     /// The positions of the first and the last transaction with a cascade.
     pub(super) cascaded: Option<(Position, Position)>,
     pub(super) tables: BTreeSet<Name>,
@@ -70,7 +77,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Adds or defers the changes of the transaction at `at`.
+    /// Adds the changes of the transaction at `at`.
     pub(super) fn add_transaction(&mut self, changes: Vec<RowChange>, at: &Position) {
         self.rows += changes.len();
         if changes.iter().any(RowChange::has_cascade) {
@@ -79,16 +86,23 @@ impl Batch {
         }
         self.bytes +=
             changes.iter().flat_map(|it| &it.after).map(|it| it.text().len()).sum::<usize>();
-        if self.deferred.is_some() || changes.iter().any(RowChange::lacks_generated_values) {
-            let mut deferred = self.deferred.take().map(|it| it.0).unwrap_or_default();
-            deferred.extend(changes);
-            self.deferred = Some((deferred, at.clone()));
-        } else {
-            changes.into_iter().for_each(|it| self.add(it));
+        self.changes.extend(changes);
+        self.last = at.clone();
+    }
+
+    fn reduce(&mut self) {
+        let changes = std::mem::take(&mut self.changes);
+        let removals = removals_of_highest_ids(&changes);
+        for (at, change) in changes.into_iter().enumerate() {
+            // That row must be written, so that it advances the target's counter.
+            if removals.contains(&at) {
+                self.close(None);
+            }
+            self.add(change);
         }
     }
 
-    pub(super) fn add(&mut self, change: RowChange) {
+    fn add(&mut self, change: RowChange) {
         let (cascades, RowChange { shape, before, after, .. }) = (change.has_cascade(), change);
         let old = before.as_ref().map(|row| row.key(&shape.identity));
         if after.as_ref().is_some_and(|row| self.orphans.may_include(&shape, row)) {
@@ -140,6 +154,7 @@ impl Batch {
 
     /// Returns the phases in which to write the batch, one after the other.
     pub(super) fn phases(mut self, destination: impl Fn(&Shape) -> Destination) -> Vec<Phase> {
+        self.reduce();
         self.close(None);
         let mut phases = Vec::new();
         for (before, cascade) in self.cascades {
@@ -148,6 +163,24 @@ impl Batch {
         }
         phases
     }
+}
+
+/// Returns the index of each change that removes the highest id which these changes write to its table.
+fn removals_of_highest_ids(changes: &[RowChange]) -> BTreeSet<usize> {
+    let mut highest = BTreeMap::<&Name, (u64, Option<usize>)>::new();
+    for (at, change) in changes.iter().enumerate() {
+        let [before, after] = change.ids();
+        if before == after {
+            continue;
+        }
+        let (id, removal) = highest.entry(&change.shape.name).or_default();
+        match after.filter(|after| after > id) {
+            Some(after) => (*id, *removal) = (after, None),
+            None if before == Some(*id) => *removal = removal.or(Some(at)),
+            None => {}
+        }
+    }
+    highest.into_values().filter_map(|(_, removal)| removal).collect()
 }
 
 /// Divides changes among the shards. Deletes come first, as they free unique values.
@@ -199,7 +232,9 @@ mod tests {
         };
         for (before, after) in changes {
             let shape = shape.clone();
-            batch.add(RowChange { shape, before: row(before), after: row(after), cascades: true });
+            let change =
+                RowChange { shape, before: row(before), after: row(after), cascades: true };
+            batch.add_transaction(vec![change], &Position::default());
         }
         let show = |step: Step| match step {
             Step::Delete(_, keys) => ("delete", keys.concat().join(",").into_bytes()),
@@ -221,6 +256,14 @@ mod tests {
             steps(shape(&["a"]).unwrap(), &changes),
             ["delete 2", "replace (3,0,0),(4,0,1)", "insert (1,0,1)"]
         );
+    }
+
+    #[test]
+    fn the_row_with_the_highest_id_is_written_even_if_it_is_deleted() {
+        let mut queue = shape(&["a"]).unwrap();
+        queue.counter = Some(0);
+        let changes = [("", "100"), ("100", ""), ("", "200"), ("200", "")];
+        assert_eq!(steps(queue, &changes), ["delete 1", "insert (2,0,0)", "delete 2"]);
     }
 
     #[test]

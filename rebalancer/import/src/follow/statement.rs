@@ -71,6 +71,13 @@ pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_versio
         || (has_other_version && !is_portable(&alter, &query.sql))
 }
 
+/// Whether the statement may exchange tables or columns. That can leave all definitions as they
+/// were, and a second run would undo it.
+pub(super) fn may_swap(query: &Query) -> bool {
+    let mut words = query.sql.split(|byte| !byte.is_ascii_alphabetic());
+    words.any(|word| [&b"RENAME"[..], b"CHANGE"].iter().any(|it| word.eq_ignore_ascii_case(it)))
+}
+
 /// Whether the target's definition may differ after the statement, which only a comparison shows. A server
 /// replaces an index that it has made for a foreign key, and a session may choose a default collation.
 pub(super) fn needs_verification(query: &Query) -> bool {
