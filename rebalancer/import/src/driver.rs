@@ -316,7 +316,7 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
         if tracker.job.checkpoint.is_suspect || tracker.job.checkpoint.has_foreign_statements {
             tracker
                 .job
-                .note("The copy may lack earlier changes too: a verification was due.".to_owned());
+                .note("The copy may lack earlier changes too, or have wrong rows: a verification was due.".to_owned());
         }
     }
     if request == Request::Finish && tracker.job.checkpoint.is_suspect {

@@ -24,7 +24,7 @@ use crate::{
     writer::{self, Destination},
 };
 use batch::Batch;
-use cascades::CascadeLog;
+use cascades::{CascadeLog, PendingCascades, Witness};
 use reader::{Change, Logged};
 use shardline_base::unix_s;
 use shardline_binlog::control::Query;
@@ -195,7 +195,7 @@ impl Link {
         let reader = match &mut self.follower.reader {
             Some(reader) => reader,
             None => {
-                self.follower.cascades.resume(tracker).await?;
+                self.follower.cascades.resume(&mut self.target, tracker).await?;
                 self.follower.resumed_before = Some(self.log.end().await?);
                 let (job, origin) = (&tracker.job, self.sides.reader(self.origin.side));
                 let reader =
@@ -315,32 +315,47 @@ impl Link {
             }
         } else if batch.rows > 0 {
             self.follower.writers = None;
-            let tables = Vec::from_iter(batch.tables.clone());
-            self.protect_direct_writes(&tables, tracker).await?;
-            let steps = batch.phases(|_| Destination::Unknown).into_iter().flatten().flatten();
-            let (autocommitted, atomic): (Vec<_>, Vec<_>) =
-                steps.partition(writer::Step::autocommits);
-            for step in autocommitted {
-                self.target.run_step(step).await?;
+            let mut pending = None;
+            if let Some((_, at)) = cascaded.clone() {
+                let before = Witness::before(&batch, &mut self.target).await?;
+                pending = Some(PendingCascades { at, end: reached.clone(), before });
             }
-            self.target.run("BEGIN").await?;
-            for step in atomic {
-                self.target.run_step(step).await?;
-            }
-            // The batch may have waited for a client's locks. Now it holds them itself.
-            if let Err(error) = self.protect_direct_writes(&tables, tracker).await {
-                return self.target.run("ROLLBACK").await.and(Err(error));
-            }
-            if let Some((_, last)) = &cascaded {
-                self.follower.cascades.record(Some(last.clone()), tracker).await?;
-            }
-            self.target.commit().await?;
-            tracker.job.checkpoint.is_suspect |= std::mem::take(&mut self.target.has_guessed_zone);
+            self.commit_atomically(batch, pending, tracker).await?;
         }
         reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
         if cascaded.is_some() {
             tracker.save().await?;
         }
+        Ok(())
+    }
+
+    async fn commit_atomically(
+        &mut self,
+        batch: Batch,
+        cascades: Option<PendingCascades>,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        let tables = Vec::from_iter(batch.tables.clone());
+        self.protect_direct_writes(&tables, tracker).await?;
+        let steps = batch.phases(|_| Destination::Unknown).into_iter().flatten().flatten();
+        let (autocommitted, atomic): (Vec<_>, Vec<_>) = steps.partition(writer::Step::autocommits);
+        for step in autocommitted {
+            self.target.run_step(step).await?;
+        }
+
+        self.target.run("BEGIN").await?;
+        for step in atomic {
+            self.target.run_step(step).await?;
+        }
+        // The batch may have waited for a client's locks. Now it holds them itself.
+        if let Err(error) = self.protect_direct_writes(&tables, tracker).await {
+            return self.target.run("ROLLBACK").await.and(Err(error));
+        }
+        if let Some(cascades) = cascades {
+            self.follower.cascades.record(cascades, &mut self.target, tracker).await?;
+        }
+        self.target.commit().await?;
+        tracker.job.checkpoint.is_suspect |= std::mem::take(&mut self.target.has_guessed_zone);
         Ok(())
     }
 

@@ -261,6 +261,16 @@ impl Shape {
         columns.collect::<Vec<_>>().join(",")
     }
 
+    /// The query that locks and selects the row with this identity.
+    pub(crate) fn select_locked(&self, identity: &Key) -> String {
+        let row = self.columns_at(&self.identity).equal(identity);
+        format!(
+            "SELECT {} FROM {} WHERE {row} LOCK IN SHARE MODE",
+            self.select_list(),
+            self.name.quoted()
+        )
+    }
+
     /// An `INSERT` or a `REPLACE`, up to its rows.
     pub(crate) fn write_head(&self, verb: &str) -> Vec<u8> {
         let columns = self.list(0..self.written);

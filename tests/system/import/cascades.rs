@@ -82,7 +82,11 @@ mod slow {
             cluster.process().kill().await?;
             cluster.restart(&[]).await?;
             wait_until_applied(&source, &cluster, 2 * round + 1).await?;
-            wait_until_equal(&source, &cluster).await?;
+            // No verification has to repair anything.
+            let mut origin = source.server.connect().await?;
+            compare(&mut origin, &mut cluster.connect().await?, "shop").await?;
+            let view = import.json("status 1").await?;
+            ensure!(view["verification"]["repaired"] == 0, "{view}");
         }
         Ok(())
     }
