@@ -4,10 +4,11 @@
 use crate::{
     Importer, POLL_INTERVAL, accounts,
     error::{ImportError, Result},
-    job::{self, JOBS, Job, OldServer, Request, State},
+    job::{self, JOBS, Job, OldServer, Recopied, Request, State},
     link::Link,
     rehearsal,
     switch::{adopt_route, drop_triggers, settle},
+    tables::cascading_keys,
     tracker::Tracker,
     upkeep::Upkeep,
 };
@@ -265,13 +266,8 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
             "the import's state does not allow {name} any more"
         )));
     }
-    if let (Request::Cutover { force: false, .. }, Some(table)) =
-        (request, tracker.job.checkpoint.partial.first().filter(|_| route.is_some()))
-    {
-        return Err(ImportError::Blocked(format!(
-            "table {table} was being copied again and is incomplete; pass --force, and restore \
-             its earlier copy from the recycle bin"
-        )));
+    if matches!(request, Request::Cutover { force: false, .. }) && route.is_some() {
+        refuse_inexact_copy(&tracker.job, &importer.fresh_catalog().await?)?;
     }
     let sides = importer.sides(&tracker.job.settings);
     if let Some((route, version)) = route {
@@ -329,6 +325,32 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
     job.settings.source.tls_ca = None;
     (job.problem, job.lag_s, job.switch.definers) = (None, 0, Vec::new());
     tracker.answer(serial, None).await
+}
+
+/// Fails if a table may not be at the position of the others. No verification can show that without the source.
+fn refuse_inexact_copy(job: &Job, catalog: &Catalog) -> Result<()> {
+    let (checkpoint, databases) = (&job.checkpoint, &job.settings.databases);
+    let mut keys = cascading_keys(catalog, databases);
+    let reason = if let Some(table) = checkpoint.partial.first() {
+        format!(
+            "table {table} was being copied again and is incomplete; pass --force, and restore \
+             its earlier copy from the recycle bin"
+        )
+    } else if let Some(Recopied(table, ..)) = checkpoint.recopied.first() {
+        format!(
+            "table {table} was copied again, and may have transactions that the other tables \
+             lack; pass --force to accept that"
+        )
+    } else if let Some((table, key)) = keys.find(|it| !databases.contains(&it.1.parent_database)) {
+        format!(
+            "table {}.{} lacks the changes that have cascaded from {}.{}, which is not imported; \
+             pass --force to accept that",
+            table.database, table.name, key.parent_database, key.parent_table
+        )
+    } else {
+        return Ok(());
+    };
+    Err(ImportError::Blocked(reason))
 }
 
 /// Gives the old server the cluster's last changes, and then its triggers again.

@@ -17,8 +17,8 @@ use shardline_codec::{
 };
 use shardline_ddl::information_schema::{self, Definition};
 use shardline_model::{
-    catalog::Catalog,
-    details::ReferentialAction,
+    catalog::{Catalog, Table},
+    details::{ForeignKey, ReferentialAction},
     import::Side,
     sql::{quote_identifier, quote_string},
 };
@@ -302,11 +302,14 @@ fn cascading_children(catalog: &Catalog, parent: &Name) -> Vec<Name> {
     children.map(|(child, _)| Name(child.database.clone(), child.name.clone())).collect()
 }
 
-/// Whether a change in these databases can cascade.
-pub(crate) fn has_cascades(catalog: &Catalog, databases: &[String]) -> bool {
+/// The foreign keys of these databases that have a referential action, each with its table.
+pub(crate) fn cascading_keys<'c>(
+    catalog: &'c Catalog,
+    databases: &'c [String],
+) -> impl Iterator<Item = (&'c Table, &'c ForeignKey)> {
     let tables = catalog.tables().filter(|it| databases.contains(&it.database));
-    let mut keys = tables.flat_map(|it| it.foreign_keys());
-    keys.any(|key| [key.on_delete, key.on_update] != [ReferentialAction::Restrict; 2])
+    let keys = tables.flat_map(|table| table.foreign_keys().iter().map(move |key| (&**table, key)));
+    keys.filter(|(_, key)| [key.on_delete, key.on_update] != [ReferentialAction::Restrict; 2])
 }
 
 /// Returns `tables` and the tables that their changes cascade to, parents first. A cascade then

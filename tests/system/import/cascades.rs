@@ -148,4 +148,31 @@ mod slow {
         wait_until_applied(&source, &cluster, 0).await?;
         wait_until_equal(&source, &cluster).await
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_parent_that_is_not_imported_stops_a_cutover_without_the_source() -> Result<()> {
+        let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE DATABASE other",
+            "CREATE TABLE other.parent (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.progress (n INT PRIMARY KEY)",
+        ];
+        source.run(&setup).await?;
+        let start = format!("start {} --follow-only --yes", source.arguments("shop"));
+        import.ends_with(0, &start).await?;
+        let child = "CREATE TABLE shop.child (id INT PRIMARY KEY, \
+                     FOREIGN KEY (id) REFERENCES other.parent (id) ON DELETE CASCADE)";
+        source.run(&[child]).await?;
+        wait::until("the table arrives", HANG, async || {
+            sql::rows(&mut cluster.connect().await?, "SELECT * FROM shop.child").await
+        })
+        .await?;
+        wait_until_applied(&source, &cluster, 0).await?;
+        source.server.kill().await?;
+
+        let refusal = import.ends_with(1, "cutover 1 --old-server lost --yes").await?;
+        ensure!(refusal.contains("cascaded from other.parent"), "{refusal}");
+        import.ends_with(0, "cutover 1 --old-server lost --force --yes").await.map(drop)
+    }
 }

@@ -131,4 +131,48 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_table_that_is_ahead_of_the_others_stops_a_cutover_without_the_source() -> Result<()>
+    {
+        let (mut source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.first (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.debit (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.credit (id INT PRIMARY KEY)",
+        ];
+        source.run(&setup).await?;
+        let start = format!("start {} --follow-only --yes", source.arguments("shop"));
+        import.ends_with(0, &start).await?;
+        let mut holders = Vec::new();
+        for table in ["first", "credit"] {
+            let mut holder = cluster.connect_shard("s1").await?;
+            let lock = format!("SELECT * FROM shop.{table} FOR UPDATE");
+            sql::run(&mut holder, &["BEGIN", &lock]).await?;
+            holders.push(holder);
+        }
+
+        let changes = [
+            "INSERT INTO shop.first VALUES (1)",
+            "ALTER TABLE shop.debit ADD g INT AS (id) STORED",
+            "BEGIN",
+            "INSERT INTO shop.debit (id) VALUES (1)",
+            "INSERT INTO shop.credit VALUES (1)",
+            "COMMIT",
+        ];
+        source.run(&changes).await?;
+        drop(holders.remove(0));
+        wait::until("the follower waits behind the new copy", HANG, async || {
+            let waiting = "SELECT 1 FROM information_schema.processlist \
+                           WHERE info LIKE '%INSERT INTO%credit%' AND id <> CONNECTION_ID()";
+            sql::value(&mut cluster.connect_shard("s1").await?, waiting).await
+        })
+        .await?;
+        source.server.kill().await?;
+
+        let refusal = import.ends_with(1, "cutover 1 --old-server lost --yes").await?;
+        ensure!(refusal.contains("shop.debit was copied again"), "{refusal}");
+        import.ends_with(0, "cutover 1 --old-server lost --force --yes").await.map(drop)
+    }
 }

@@ -7,7 +7,7 @@ use crate::{
     error::Result,
     job::{self, Position},
     server::Server,
-    tables::has_cascades,
+    tables::cascading_keys,
     tracker::Tracker,
 };
 use serde::{Deserialize, Serialize};
@@ -92,8 +92,8 @@ impl CascadeLog {
             job::read::<CascadeRecord>(&catalog, KIND, &job.id.to_string())
         else {
             // Earlier releases keep no record. The cluster's own binlog has the rows of its cascades.
-            job.checkpoint.is_suspect |=
-                job.origin == Side::Source && has_cascades(&catalog, &job.settings.databases);
+            job.checkpoint.is_suspect |= job.origin == Side::Source
+                && cascading_keys(&catalog, &job.settings.databases).next().is_some();
             tracker.save().await?;
             return self.store(None, None, tracker).await;
         };
