@@ -427,11 +427,11 @@ impl Link {
                 checkpoint.has_stale_list = true;
                 checkpoint.is_suspect |= query.is_some_and(statement::needs_verification);
                 if !self.replay(query, &names, tracker).await? {
-                    return self.copy_anew(&names, tracker).await;
+                    return self.copy_instead(query, names, tracker).await;
                 }
             }
             Effect::Replay(names) | Effect::Copy(names) => {
-                return self.copy_anew(&names, tracker).await;
+                return self.copy_instead(query, names, tracker).await;
             }
             Effect::Database(name) => {
                 tables::define_database((&mut self.origin, &mut self.target), &self.dialect, &name)
@@ -446,6 +446,27 @@ impl Link {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
+    }
+
+    /// Copies the tables of a schema change that is not replayed. A rename also changes the foreign keys
+    /// that refer to them.
+    async fn copy_instead(
+        &mut self,
+        query: Option<&Query>,
+        mut names: Vec<Name>,
+        tracker: &mut Tracker,
+    ) -> Result<()> {
+        if query.is_some_and(statement::renames) {
+            let catalog = tracker.importer.fresh_catalog().await?;
+            let parents = names.iter().filter_map(|it| catalog.table(&it.0, &it.1));
+            let children = parents.flat_map(|it| catalog.children_of(it));
+            let children = children.map(|(it, _)| Name(it.database.clone(), it.name.clone()));
+            let mut children = BTreeSet::from_iter(children);
+            children
+                .retain(|it| tracker.job.settings.databases.contains(&it.0) && !names.contains(it));
+            names.extend(children);
+        }
+        self.copy_anew(&names, tracker).await
     }
 
     /// Runs a schema change on the target, once. Returns false if its tables must be copied instead.
@@ -478,7 +499,8 @@ impl Link {
         let now = xxh3_64(definitions.as_bytes());
         let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {
             Some(before) if before != now => return Ok(true),
-            Some(_) if statement::may_swap(query) => {
+            // A swap can leave all definitions as they were, and a second run would undo it.
+            Some(_) if statement::renames(query) => {
                 tracker.job.checkpoint.schema_before = None;
                 return Ok(false);
             }

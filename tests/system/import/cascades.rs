@@ -175,4 +175,46 @@ mod slow {
         ensure!(refusal.contains("cascaded from other.parent"), "{refusal}");
         import.ends_with(0, "cutover 1 --old-server lost --force --yes").await.map(drop)
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_foreign_key_follows_its_renamed_parent_on_the_old_server() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE gate (id INT PRIMARY KEY)",
+            "CREATE TABLE p (id INT PRIMARY KEY)",
+            "CREATE TABLE c (id INT PRIMARY KEY, CONSTRAINT f FOREIGN KEY (id) REFERENCES p (id))",
+            "INSERT INTO p VALUES (1)",
+            "INSERT INTO c VALUES (1)",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        // The follower meets the new table only after it has been renamed.
+        let mut holder = source.server.connect().await?;
+        sql::run(&mut holder, &["BEGIN", "SELECT * FROM shop.gate FOR UPDATE"]).await?;
+        let swap = [
+            "USE shop",
+            "INSERT INTO gate VALUES (1)",
+            "CREATE TABLE newer LIKE p",
+            "RENAME TABLE p TO older, newer TO p",
+        ];
+        sql::run(&mut cluster.connect().await?, &swap).await?;
+        sql::run(&mut holder, &["ROLLBACK"]).await?;
+        import.ends_with(0, "verify 1").await?;
+        let shown = sql::rows(&mut holder, "SHOW CREATE TABLE shop.c").await?.concat().concat();
+        ensure!(shown.contains("REFERENCES `older`"), "{shown}");
+
+        let damage = [
+            "SET sql_log_bin = 0, foreign_key_checks = 0",
+            "ALTER TABLE shop.c DROP FOREIGN KEY f",
+            "ALTER TABLE shop.c ADD CONSTRAINT f FOREIGN KEY (id) REFERENCES shop.p (id)",
+        ];
+        source.run(&damage).await?;
+        let refusal = import.ends_with(1, "rollback 1 --yes").await?;
+        ensure!(refusal.contains("differ"), "{refusal}");
+        Ok(())
+    }
 }

@@ -71,9 +71,8 @@ pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_versio
         || (has_other_version && !is_portable(&alter, &query.sql))
 }
 
-/// Whether the statement may exchange tables or columns. That can leave all definitions as they
-/// were, and a second run would undo it.
-pub(super) fn may_swap(query: &Query) -> bool {
+/// Whether the statement may rename a table or a column.
+pub(super) fn renames(query: &Query) -> bool {
     let mut words = query.sql.split(|byte| !byte.is_ascii_alphabetic());
     words.any(|word| [&b"RENAME"[..], b"CHANGE"].iter().any(|it| word.eq_ignore_ascii_case(it)))
 }

@@ -93,11 +93,18 @@ pub fn missing_constraint(wanted: &str, found: &str) -> Option<String> {
         .map(|(name, _)| format!("key '{name}'"))
 }
 
-/// Whether two `CREATE TABLE` statements have the same foreign keys.
-pub fn has_same_foreign_keys(one: &str, other: &str) -> bool {
+/// Whether two `CREATE TABLE` statements of `database` have the same foreign keys, to the same parents.
+pub fn has_same_foreign_keys(database: &str, one: &str, other: &str) -> bool {
+    let [one_parents, other_parents] = [one, other].map(|it| {
+        let keys = ShownTable::parse(it).foreign_keys(database).into_iter();
+        let parents =
+            keys.map(|it| (it.columns, it.parent_database, it.parent_table, it.parent_columns));
+        std::collections::BTreeSet::from_iter(parents.map(|it| format!("{it:?}").to_lowercase()))
+    });
     let [one, other] =
         [one, other].map(|it| ShownTable::parse(it).without(|it| !it.is_foreign_key()));
-    missing_constraint(&one, &other).or_else(|| missing_constraint(&other, &one)).is_none()
+    one_parents == other_parents
+        && missing_constraint(&one, &other).or_else(|| missing_constraint(&other, &one)).is_none()
 }
 
 /// The name of each unique and foreign key, and what it enforces.
