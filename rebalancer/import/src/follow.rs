@@ -1,8 +1,9 @@
 //! Applies the origin's binlog to the target.
 //!
 //! Every row change is written as "delete the old key, replace the new row". That is correct for a
-//! row in any later state too, so the copy needs no snapshot and a checkpoint may lag. Only
-//! [`cascades`] are not. A schema change that cannot be replayed exactly makes its tables be copied again.
+//! row in any later state too, so the copy needs no snapshot and a checkpoint may lag.
+//! [`cascades`] are the exception. A schema change that cannot be replayed exactly makes its tables be
+//! copied again.
 
 mod batch;
 pub(crate) mod cascades;

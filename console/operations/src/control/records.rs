@@ -128,6 +128,8 @@ mod tests {
         layout::check("retention-clock", 1, &clock);
         let expiry = Walker::json(&[]).layout::<crate::binlog_expiry::SuspendedExpiry>();
         layout::check("suspended-binlog-expiry", 1, &expiry);
+        let cascades = Walker::json(&[]).layout::<shardline_import::CascadeRecord>();
+        layout::check("import-cascades", 1, &cascades);
     }
 
     #[test]

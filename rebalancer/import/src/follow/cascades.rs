@@ -19,9 +19,9 @@ const KIND: &str = "import-cascades";
 /// A longer query is not stored.
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
-/// The last batch with a cascade.
+/// The stored description of an import's last batch with a cascade.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct CascadeRecord {
+pub struct CascadeRecord {
     origin: Side,
     /// Where the last transaction with one starts in the origin's binlog.
     at: Option<Position>,
