@@ -29,9 +29,13 @@ mod slow {
         "CREATE TABLE rounded AS SELECT id, d, f FROM digits WHERE id = 1",
     ];
 
-    /// Starts a cluster with [`SETUP`], and with a stored generated 1 whose expression gives 0.
     async fn start_with(distribution: &str) -> Result<(UpCluster, Conn)> {
-        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        fill(UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?, distribution)
+            .await
+    }
+
+    /// Gives a cluster [`SETUP`], and a stored generated 1 whose expression gives 0.
+    async fn fill(cluster: UpCluster, distribution: &str) -> Result<(UpCluster, Conn)> {
         let mut client = cluster.connect().await?;
         sql::run(&mut client, &SETUP).await?;
         let (column, stored, change) = match is_mysql() {
@@ -170,7 +174,9 @@ mod slow {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_a_replica_that_lacks_them_is_not_promoted() -> Result<()> {
-        let (cluster, mut client) = start_with("SINGLE ON s1").await?;
+        let flags = ["--shards", "2", "--replicas", "1", "--compute", "0"];
+        let (cluster, mut client) =
+            fill(UpCluster::start(&flags, None).await?, "SINGLE ON s1").await?;
         let run = async |status: i32, words: &str| {
             ends_with(&cluster, status, &Vec::from_iter(words.split(' '))).await
         };
@@ -179,8 +185,7 @@ mod slow {
             assert!(refusal.contains("may differ from the primary's"), "{refusal}");
             anyhow::Ok(())
         };
-        // The first replica replays the binary log, and so has the values.
-        run(0, "shard add-replica s1 --local").await?;
+        // The first replica has followed the statements, and so has the values. The second is a copy.
         run(0, "shard switchover s1 --yes").await?;
         purge_first_binlog(&cluster, "s1-r1").await?;
         run(0, "shard add-replica s1 --local").await?;
