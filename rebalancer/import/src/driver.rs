@@ -202,6 +202,11 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
     let (mut alive_at, mut upkeep) = (Instant::now(), Upkeep::default());
     link.follow(tracker, POLL_INTERVAL).await?;
     loop {
+        // A repair may have failed in the middle of a table.
+        let incomplete = Vec::from_iter(tracker.job.checkpoint.partial.clone());
+        if !incomplete.is_empty() {
+            link.copy_anew(&incomplete, tracker).await?;
+        }
         let checkpoint = &tracker.job.checkpoint;
         if checkpoint.has_stale_list || checkpoint.is_suspect || tracker.job.problem.is_some() {
             link.catch_up(tracker).await?;
@@ -215,8 +220,7 @@ async fn follow(mut link: Link, tracker: &mut Tracker) -> Result<()> {
             tracker.save().await?;
             // A repair would erase what only the old server has. Differences there stop a rollback.
             link.verify(link.target.side != Side::Source, tracker).await?;
-            if is_first && tracker.job.checkpoint.is_suspect && link.follower.uncertain_repairs > 0
-            {
+            if is_first && tracker.job.checkpoint.is_suspect && link.uncertain_repairs > 0 {
                 continue;
             }
             tracker.job.state = if is_first { State::Ready } else { tracker.job.state };

@@ -2,66 +2,44 @@
 //!
 //! Every row change is written as "delete the old key, replace the new row". That is correct for a
 //! row in any later state too, so the copy needs no snapshot and a checkpoint may lag.
-//! [`cascades`] are the exception. A schema change that cannot be replayed exactly makes its tables be
-//! copied again.
+//! [`cascades`] are the exception.
 
 mod batch;
 pub(crate) mod cascades;
 mod direct_writes;
 mod orphans;
 mod reader;
+mod schema_changes;
 mod statement;
+mod transaction;
 mod unlogged;
 
 use crate::{
     error::{ImportError, Result},
-    job::{Name, ObjectKind, Position, State},
+    job::{Name, Position},
     link::Link,
-    sequences,
     server::Server,
     shape::Shape,
-    tables,
     tracker::Tracker,
-    writer::{self, Destination},
 };
 use batch::Batch;
-use cascades::{CascadeLog, PendingCascades, Witness};
+use cascades::CascadeLog;
 use reader::{Change, Logged};
 use shardline_base::unix_s;
-use shardline_binlog::control::Query;
-use shardline_model::{id::Epoch, import::Side};
-use shardline_replicate::{apply::Applier, logged};
-use shardline_syntax::ddl::ShownTable;
+use shardline_model::id::Epoch;
+use shardline_replicate::apply::Applier;
 use statement::Effect;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::{Duration, Instant},
 };
-use xxhash_rust::xxh3::xxh3_64;
+use transaction::{OpenTransaction, Unsaved};
 
 pub(crate) use reader::Reader;
 
-/// The size at which a batch is committed, at the end of an origin's transaction.
-const BATCH_BYTES: usize = 8 << 20;
-const BATCH_ROWS: usize = 20_000;
 /// How long to wait at a time for a transaction that the origin has already logged.
 const READ_WAIT: Duration = Duration::from_secs(1);
-/// How often rows that do not match a table's definition make it be copied again.
-const MISMATCHES_MAX: u32 = 3;
-/// A schema change that is repeated finds its object, column or key present or absent.
-const ALREADY_DONE: [u16; 7] = [1050, 1060, 1061, 1068, 1091, 1146, 1826];
-/// How long a schema change may take on the target.
-const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
-
-/// What the target has beyond the stored checkpoint. It is kept to what one batch can repeat.
-#[derive(Default)]
-struct Unsaved {
-    rows: usize,
-    bytes: usize,
-    /// Whether it has a statement, at which a batch ends.
-    has_statement: bool,
-}
 
 /// What the follower knows besides its checkpoint.
 #[derive(Default)]
@@ -71,12 +49,11 @@ pub(crate) struct Follower {
     /// The end of the binlog when the reader was opened, until a batch has been read from it. The target
     /// may have rows up to there, and a shorter batch would put older states beside them.
     resumed_before: Option<Position>,
+    transaction: Option<OpenTransaction>,
     unsaved: Unsaved,
     cascades: CascadeLog,
     /// Whether a cascade has been applied since this was last cleared.
     pub(crate) has_cascaded: bool,
-    /// How many verifications in a row have repaired rows beside cascades.
-    pub(crate) uncertain_repairs: u32,
     /// Whether the origin has logged no statement that may change an account since they were read.
     pub(crate) has_current_accounts: bool,
     /// The sessions that work off the first backlog.
@@ -104,12 +81,14 @@ impl Link {
         until: Option<&Position>,
     ) -> Result<bool> {
         let (mut batch, mut wait) = (Batch::default(), wait);
-        let mut reached = None::<Position>;
+        let (mut reached, mut is_inside_transaction) = (None::<Position>, false);
         loop {
             let logged = self.next_logged(tracker, std::mem::take(&mut wait)).await?;
             let position = reached.as_ref().unwrap_or(&tracker.job.checkpoint.position);
             let Some(logged) = logged else {
-                if !self.follower.resumed_before.as_ref().is_some_and(|it| position.precedes(it)) {
+                let resumed_before = self.follower.resumed_before.as_ref();
+                if !is_inside_transaction && resumed_before.is_none_or(|it| !position.precedes(it))
+                {
                     break;
                 }
                 wait = READ_WAIT;
@@ -120,7 +99,10 @@ impl Link {
                 tracker.job.checkpoint.landmark = landmark;
             }
             let unfit = self.add(&mut batch, &changes, &start, tracker).await?;
-            if unfit.is_some() || statement.is_some() {
+            if unfit.is_some() && is_inside_transaction {
+                // Its earlier parts are read again.
+                self.roll_back().await?;
+            } else if unfit.is_some() || statement.is_some() {
                 self.commit(std::mem::take(&mut batch), Some(start.clone()), tracker).await?;
                 self.follower.unsaved.has_statement = true;
             }
@@ -139,10 +121,18 @@ impl Link {
                 return Ok(true);
             }
             tracker.job.lag_s = logged_s.map_or(0, |logged_s| unix_s().saturating_sub(logged_s));
-            // A transaction that is too large for one batch is repeated from its start.
+            is_inside_transaction = end.is_none();
             let position = reached.insert(end.unwrap_or(start));
-            let is_there = until.is_some_and(|until| !position.precedes(until));
-            if is_there || batch.bytes >= BATCH_BYTES || batch.rows >= BATCH_ROWS {
+            if is_inside_transaction {
+                if batch.is_full() {
+                    self.write_part(std::mem::take(&mut batch), position, tracker).await?;
+                    self.import_accounts_if_due(tracker).await?;
+                    tracker.save_if_due().await?;
+                }
+            } else if batch.is_full()
+                || self.follower.transaction.is_some()
+                || until.is_some_and(|until| !position.precedes(until))
+            {
                 break;
             }
         }
@@ -274,260 +264,5 @@ impl Link {
             batch.add_transaction(rows, at);
         }
         Ok(None)
-    }
-
-    async fn commit(
-        &mut self,
-        mut batch: Batch,
-        reached: Option<Position>,
-        tracker: &mut Tracker,
-    ) -> Result<()> {
-        self.follower.resumed_before = None;
-        self.limit_unsaved(&batch, tracker).await?;
-        // A standby may lose its source at any time, so no row may be ahead of its sequence.
-        if self.target.side == Side::Cluster && tracker.job.settings.follows_only {
-            for name in &batch.sequences {
-                sequences::copy(&mut self.origin, &mut self.target, name).await?;
-            }
-        }
-        if batch.changes.iter().any(batch::RowChange::lacks_generated_values) {
-            let is_exact = Box::pin(self.read_unlogged(&mut batch.changes, &batch.last)).await?;
-            tracker.job.checkpoint.is_suspect |= !is_exact;
-        }
-        // The first verification follows in any case.
-        let cascaded = batch.cascaded.take().filter(|_| tracker.job.state != State::CatchingUp);
-        if let Some((first, _)) = &cascaded {
-            self.follower.has_cascaded = true;
-            let checkpoint = &mut tracker.job.checkpoint;
-            if !checkpoint.is_suspect && checkpoint.has_later_copy(first) {
-                checkpoint.is_suspect = true;
-                tracker.save().await?;
-            }
-        }
-        if tracker.job.state == State::CatchingUp {
-            // The target is not consistent yet, so a batch need not be atomic.
-            let writers = match &mut self.follower.writers {
-                Some(writers) => writers,
-                none => none.insert(writer::writers(&self.sides.cluster).await?),
-            };
-            let catalog = tracker.importer.catalog();
-            for sequences in batch.phases(|shape| Destination::of(shape, Some(&catalog))) {
-                writers.apply_all(sequences).await?;
-            }
-        } else if batch.rows > 0 {
-            self.follower.writers = None;
-            let mut pending = None;
-            if let Some((_, at)) = cascaded.clone() {
-                let before = Witness::before(&batch, &mut self.target).await?;
-                pending = Some(PendingCascades { at, end: reached.clone(), before });
-            }
-            self.commit_atomically(batch, pending, tracker).await?;
-        }
-        reached.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
-        if cascaded.is_some() {
-            tracker.save().await?;
-        }
-        Ok(())
-    }
-
-    async fn commit_atomically(
-        &mut self,
-        batch: Batch,
-        cascades: Option<PendingCascades>,
-        tracker: &mut Tracker,
-    ) -> Result<()> {
-        let tables = Vec::from_iter(batch.tables.clone());
-        self.protect_direct_writes(&tables, tracker).await?;
-        let steps = batch.phases(|_| Destination::Unknown).into_iter().flatten().flatten();
-        let (autocommitted, atomic): (Vec<_>, Vec<_>) = steps.partition(writer::Step::autocommits);
-        for step in autocommitted {
-            self.target.run_step(step).await?;
-        }
-
-        self.target.run("BEGIN").await?;
-        for step in atomic {
-            self.target.run_step(step).await?;
-        }
-        // The batch may have waited for a client's locks. Now it holds them itself.
-        if let Err(error) = self.protect_direct_writes(&tables, tracker).await {
-            return self.target.run("ROLLBACK").await.and(Err(error));
-        }
-        if let Some(cascades) = cascades {
-            self.follower.cascades.record(cascades, &mut self.target, tracker).await?;
-        }
-        self.target.commit().await?;
-        tracker.job.checkpoint.is_suspect |= std::mem::take(&mut self.target.has_guessed_zone);
-        Ok(())
-    }
-
-    /// Saves the checkpoint if the first batch after a crash could end before this one does.
-    async fn limit_unsaved(&mut self, batch: &Batch, tracker: &mut Tracker) -> Result<()> {
-        if batch.rows == 0 || tracker.job.state == State::CatchingUp {
-            return Ok(());
-        }
-        let unsaved = &mut self.follower.unsaved;
-        let is_full = unsaved.has_statement
-            || unsaved.rows + batch.rows >= BATCH_ROWS
-            || unsaved.bytes + batch.bytes >= BATCH_BYTES;
-        if is_full {
-            tracker.save().await?;
-        }
-        if tracker.is_position_saved() {
-            *unsaved = Unsaved::default();
-        }
-        unsaved.rows += batch.rows;
-        unsaved.bytes += batch.bytes;
-        Ok(())
-    }
-
-    async fn copy_unfit(&mut self, table: Name, tracker: &mut Tracker) -> Result<()> {
-        let count = self.follower.mismatches.entry(table.clone()).or_default();
-        *count += 1;
-        if *count > MISMATCHES_MAX {
-            return Err(ImportError::Blocked(format!(
-                "the binlog's rows of {table} do not match its definition; all sessions need \
-                 binlog_row_image=FULL"
-            )));
-        }
-        self.copy_anew(&[table], tracker).await
-    }
-
-    /// Copies tables again, and reads on from the checkpoint.
-    pub(crate) async fn copy_anew(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
-        self.protect_direct_writes(tables, tracker).await?;
-        (self.follower.reader, self.follower.scan) = (None, None);
-        self.follower.shapes.clear();
-        self.follower.changed.extend(tables.iter().cloned());
-        self.recopy(tables, tracker).await
-    }
-
-    async fn apply_effect(
-        &mut self,
-        effect: Effect,
-        query: Option<&Query>,
-        (at, end): (&Position, Option<Position>),
-        tracker: &mut Tracker,
-    ) -> Result<()> {
-        let checkpoint = &mut tracker.job.checkpoint;
-        match effect {
-            Effect::Nothing => {}
-            Effect::Elsewhere => {
-                checkpoint.has_foreign_statements |= tracker.job.settings.follows_only
-            }
-            Effect::Objects(kind, names) => {
-                checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
-                checkpoint.has_stale_list = true;
-                if kind == ObjectKind::Sequence {
-                    // The next table or row may need it.
-                    self.sync_kinds(&[kind], tracker).await?;
-                }
-            }
-            Effect::Replay(names) | Effect::Copy(names)
-                if names.iter().all(|it| checkpoint.is_copied(it, at)) => {}
-            Effect::Replay(names) if !names.iter().any(|it| checkpoint.overlaps_copy(it, at)) => {
-                checkpoint.has_stale_list = true;
-                checkpoint.is_suspect |= query.is_some_and(statement::needs_verification);
-                if !self.replay(query, &names, tracker).await? {
-                    return self.copy_instead(query, names, tracker).await;
-                }
-            }
-            Effect::Replay(names) | Effect::Copy(names) => {
-                return self.copy_instead(query, names, tracker).await;
-            }
-            Effect::Database(name) => {
-                tables::define_database((&mut self.origin, &mut self.target), &self.dialect, &name)
-                    .await?;
-                (tracker.job.checkpoint.has_stale_list, tracker.job.checkpoint.is_suspect) =
-                    (true, true);
-            }
-            Effect::Unknown => (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true),
-        }
-        end.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
-        match tracker.job.checkpoint.schema_before.take() {
-            Some(_) => tracker.save().await,
-            None => tracker.save_if_due().await,
-        }
-    }
-
-    /// Copies the tables of a schema change that is not replayed. A rename also changes the foreign keys
-    /// that refer to them.
-    async fn copy_instead(
-        &mut self,
-        query: Option<&Query>,
-        mut names: Vec<Name>,
-        tracker: &mut Tracker,
-    ) -> Result<()> {
-        if query.is_some_and(statement::renames) {
-            let catalog = tracker.importer.fresh_catalog().await?;
-            let parents = names.iter().filter_map(|it| catalog.table(&it.0, &it.1));
-            let children = parents.flat_map(|it| catalog.children_of(it));
-            let children = children.map(|(it, _)| Name(it.database.clone(), it.name.clone()));
-            let mut children = BTreeSet::from_iter(children);
-            children
-                .retain(|it| tracker.job.settings.databases.contains(&it.0) && !names.contains(it));
-            names.extend(children);
-        }
-        self.copy_anew(&names, tracker).await
-    }
-
-    /// Runs a schema change on the target, once. Returns false if its tables must be copied instead.
-    async fn replay(
-        &mut self,
-        query: Option<&Query>,
-        tables: &[Name],
-        tracker: &mut Tracker,
-    ) -> Result<bool> {
-        let Some((query, sql)) = query.and_then(|it| Some((it, str::from_utf8(&it.sql).ok()?)))
-        else {
-            return Ok(false);
-        };
-        self.protect_direct_writes(tables, tracker).await?;
-        self.follower.shapes.clear();
-        if tables.iter().any(|it| tracker.job.checkpoint.partial.contains(it)) {
-            tracker.job.checkpoint.schema_before = None;
-            return Ok(false);
-        }
-        let mut definitions = String::new();
-        for table in tables {
-            let create = self.target.create_table(table).await?.unwrap_or_default();
-            let shown = ShownTable::parse(&create);
-            if statement::may_differ(query, &shown, self.has_other_version()) {
-                tracker.job.checkpoint.schema_before = None;
-                return Ok(false);
-            }
-            definitions.extend([shown.without_counter(), ";".into()]);
-        }
-        let now = xxh3_64(definitions.as_bytes());
-        let is_repeated = match tracker.job.checkpoint.schema_before.replace(now) {
-            Some(before) if before != now => return Ok(true),
-            // A swap can leave all definitions as they were, and a second run would undo it.
-            Some(_) if statement::renames(query) => {
-                tracker.job.checkpoint.schema_before = None;
-                return Ok(false);
-            }
-            before => before.is_some(),
-        };
-        tracker.save().await?;
-        let is_ours = tracker.job.settings.databases.iter().any(|it| **it == *query.database);
-        self.target.use_database(if is_ours { &query.database } else { &tables[0].0 }).await?;
-        let sql_mode = logged::sql_mode(query);
-        let mark = if self.target.side == Side::Source { direct_writes::OWN_COMMENT } else { "" };
-        let sql = format!("{mark}{}", self.dialect.adapt(sql, &sql_mode));
-        let usual = std::mem::replace(&mut self.target.connection.timeout, SCHEMA_CHANGE_MAX);
-        let done = self.target.run_in_mode(sql.as_bytes(), &sql_mode).await;
-        self.target.connection.timeout = usual;
-        match done {
-            Err(error)
-                if is_repeated && error.code().is_some_and(|it| ALREADY_DONE.contains(&it)) =>
-            {
-                Ok(true)
-            }
-            Err(error) if error.is_rejection() => {
-                tracing::warn!(import = tracker.job.id, %error, "copying the tables of a schema change again");
-                tracker.job.checkpoint.schema_before = None;
-                Ok(false)
-            }
-            done => done.map(|()| true),
-        }
     }
 }

@@ -17,9 +17,12 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
-use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
+use shardline_replicate::{
+    apply::Applier, checkpoint, copy::Copier, key::Key, verify::has_same_foreign_keys,
+};
 use shardline_router::lexer::SqlMode;
 use std::{
+    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -39,6 +42,8 @@ pub(crate) struct Link {
     /// Whether the origin stores the names of databases and tables in lower case.
     pub(crate) folds_names: bool,
     pub(crate) follower: Follower,
+    /// How many verifications in a row have repaired rows beside cascades.
+    pub(crate) uncertain_repairs: u32,
     definers: Definers,
     /// When the accounts were last imported.
     accounts_at: Instant,
@@ -76,6 +81,7 @@ impl Link {
             dialect,
             folds_names,
             follower: Follower::default(),
+            uncertain_repairs: 0,
             definers: Definers::default(),
             accounts_at: Instant::now(),
         })
@@ -259,16 +265,50 @@ impl Link {
         Ok(columns[0] != columns[1])
     }
 
+    /// Returns the target's children of `parents` that have other foreign keys on the origin, as after a rename.
+    async fn outdated_children(
+        &mut self,
+        parents: &[Name],
+        catalog: &Catalog,
+        databases: &[String],
+    ) -> Result<Vec<Name>> {
+        let mut children = BTreeSet::new();
+        for parent in parents {
+            children.extend(self.target.children(parent, catalog).await?);
+        }
+
+        let mut outdated = Vec::new();
+        for child in children.into_iter().filter(|it| databases.contains(&it.0)) {
+            let wanted = self.origin.create_table(&child).await?.unwrap_or_default();
+            let found = self.target.create_table(&child).await?.unwrap_or_default();
+            if !has_same_foreign_keys(&child.0, &wanted, &found) {
+                outdated.push(child);
+            }
+        }
+        Ok(outdated)
+    }
+
     /// Creates and fills these tables again, or drops those that the origin lacks. The tables that
     /// their changes cascade to are included, as the follower will skip those changes.
     pub(crate) async fn recopy(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
         let catalog = self.target_catalog(tracker).await?.unwrap_or_default();
-        let order = copy_order(&catalog, &tracker.job.settings.databases, tables);
+        let databases = &tracker.job.settings.databases;
+        let parents = copy_order(&catalog, databases, tables);
+        let outdated = self.outdated_children(&parents, &catalog, databases).await?;
+        let order = copy_order(&catalog, databases, &[tables, &outdated].concat());
         tracing::info!(import = tracker.job.id, tables = ?order, "copying tables again");
         let (since, mut writers) = (self.log.visible().await?, None);
+        // The old copies stay whole for as long as a new one is impossible.
+        for name in &order {
+            tables::exact_definition(&mut self.origin, name).await?;
+        }
         tracker.job.checkpoint.has_stale_list = true;
         tracker.job.checkpoint.partial.extend(order.iter().cloned());
         tracker.save().await?;
+        // A server creates no table that lacks a column to which a child refers.
+        for name in &outdated {
+            tables::drop_table(&mut self.target, name).await?;
+        }
         for name in &order {
             if tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name)
                 .await?

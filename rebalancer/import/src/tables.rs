@@ -101,6 +101,29 @@ impl Server {
         }
     }
 
+    /// Lists the tables with a foreign key to `parent`. `catalog` is the cluster's, if this is that.
+    pub(crate) async fn children(&mut self, parent: &Name, catalog: &Catalog) -> Result<Vec<Name>> {
+        if self.side == Side::Cluster {
+            let children = catalog.table(&parent.0, &parent.1).map(|it| catalog.children_of(it));
+            let children = children.into_iter().flatten();
+            return Ok(children
+                .map(|(it, _)| Name(it.database.clone(), it.name.clone()))
+                .collect());
+        }
+        let sql = format!(
+            "SELECT constraint_schema, table_name FROM information_schema.referential_constraints \
+             WHERE unique_constraint_schema = {} AND referenced_table_name = {}",
+            utf8_literal(&parent.0),
+            utf8_literal(&parent.1)
+        );
+        Ok(self
+            .texts(&sql)
+            .await?
+            .into_iter()
+            .map(|[database, name]| Name(database, name))
+            .collect())
+    }
+
     /// Reads a base table's exact definition.
     pub(crate) async fn schema(&mut self, name: &Name) -> Result<TableSchema> {
         let read = if self.side == Side::Source {
@@ -163,7 +186,13 @@ impl Server {
                 shape = shape.and_then(|shape| shape.zoned(&definition, schema));
             }
         }
-        let mut shape = shape.map_err(|why| blocked(why.to_string()))?;
+        let mut shape = shape.map_err(|why| {
+            let remedy = match why {
+                ShapeError::NoKey => "add a primary key",
+                ShapeError::NoOwnRows | ShapeError::Type(..) => "change or drop it",
+            };
+            blocked(format!("{why}; {remedy}"))
+        })?;
         let create = self.create_table(name).await?;
         if let Some(shown) = create.as_deref().map(ShownTable::parse) {
             if !shown.has_own_rows() {
@@ -260,6 +289,22 @@ async fn database_comment(server: &mut Server, database: &str) -> Result<Option<
     Ok(server.rows(&sql).await?.pop().and_then(|row| row.into_iter().nth(SCHEMA_COMMENT)?))
 }
 
+/// Returns a table's `CREATE TABLE`, if the origin has it. Fails if it cannot be copied.
+pub(crate) async fn exact_definition(origin: &mut Server, name: &Name) -> Result<Option<String>> {
+    let Some(shown) = origin.create_table(name).await? else { return Ok(None) };
+    origin.shape(name, None).await?;
+    let exact = origin.schema(name).await?.create;
+    Ok(Some(origin.with_own_keys(&exact, &shown)))
+}
+
+/// Drops the base table of this name, if there is one.
+pub(crate) async fn drop_table(target: &mut Server, name: &Name) -> Result<()> {
+    match target.create_table(name).await? {
+        Some(_) => target.run(format!("DROP TABLE {}", name.quoted())).await,
+        None => Ok(()),
+    }
+}
+
 /// Replaces a table of the target by an empty one with the origin's definition. Returns false if
 /// the origin has no such table.
 pub(crate) async fn define_table(
@@ -267,16 +312,8 @@ pub(crate) async fn define_table(
     dialect: &Dialect,
     name: &Name,
 ) -> Result<bool> {
-    let mut create = origin.create_table(name).await?;
-    if let Some(create) = &mut create {
-        // Keep the old copy for as long as the new one is impossible.
-        origin.shape(name, None).await?;
-        let exact = origin.schema(name).await?.create;
-        *create = origin.with_own_keys(&exact, create);
-    }
-    if target.create_table(name).await?.is_some() {
-        target.run(format!("DROP TABLE {}", name.quoted())).await?;
-    }
+    let create = exact_definition(origin, name).await?;
+    drop_table(target, name).await?;
     let Some(mut create) = create else { return Ok(false) };
     if dialect.family == Family::Mariadb {
         create = ShownTable::parse(&create).for_mariadb();

@@ -78,7 +78,9 @@ impl Tracker {
     }
 
     pub(crate) async fn save_if_due(&mut self) -> Result<()> {
-        match self.saved.2.elapsed() >= SAVE_INTERVAL {
+        // A standby's readers wait for the tables in this list.
+        let is_awaited = self.job.checkpoint.recopied != self.saved.0.checkpoint.recopied;
+        match is_awaited || self.saved.2.elapsed() >= SAVE_INTERVAL {
             true => self.save().await,
             false => Ok(()),
         }

@@ -126,11 +126,16 @@ impl Link {
         tracker.owes_verification = false;
         // A cascade from a row that was still wrong may have missed children that were already compared.
         let is_uncertain = result.repaired > 0 && self.follower.has_cascaded;
-        let count = &mut self.follower.uncertain_repairs;
+        let count = &mut self.uncertain_repairs;
         *count = if is_uncertain { *count + 1 } else { 0 };
         tracker.job.checkpoint.is_suspect |= (1..=REVERIFICATIONS_MAX).contains(count);
+        if *count > REVERIFICATIONS_MAX {
+            tracker.job.note(format!(
+                "More than {REVERIFICATIONS_MAX} verifications in a row have repaired rows while \
+                 foreign keys cascaded. Run `shardline import verify --repair` until it finds none."
+            ));
+        }
         if repairs {
-            tracker.job.checkpoint.partial.clear();
             tracker.job.switch.written_directly.clear();
         }
         tracker.job.verification = Some(Verification { at_unix_s: unix_s(), ..result });

@@ -91,9 +91,8 @@ mod slow {
         Ok(())
     }
 
-    /// The parts of a large transaction are committed one by one, and repeated from the first.
     #[tokio::test(flavor = "multi_thread")]
-    async fn cascades_that_are_repeated_are_repaired() -> Result<()> {
+    async fn a_large_transaction_is_committed_whole_and_once() -> Result<()> {
         let (source, (mut cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         fill(&source).await?;
         source.run(&["CREATE TABLE shop.bulk (id INT PRIMARY KEY)"]).await?;
@@ -112,19 +111,25 @@ mod slow {
                     WHERE a.id < 50";
         transaction.extend([bulk, "INSERT INTO progress VALUES (0)", "COMMIT"].map(str::to_owned));
         source.run(&transaction).await?;
-        wait::until("the first part is committed", HANG, async || {
-            let query = "SELECT owner FROM shop.posting WHERE id = 0";
-            let owner = sql::value(&mut cluster.connect().await?, query).await?;
-            ensure!(owner == "100", "{owner}");
-            Ok(())
+        wait::until("the last row waits", HANG, async || {
+            let waiting = "SELECT 1 FROM information_schema.processlist \
+                           WHERE info LIKE '%INSERT INTO%progress%' AND id <> CONNECTION_ID()";
+            let first = sql::value(&mut cluster.connect_shard("s1").await?, waiting).await;
+            first.or(sql::value(&mut cluster.connect_shard("s2").await?, waiting).await)
         })
         .await?;
+        let state = "SELECT owner, (SELECT COUNT(*) FROM shop.bulk) FROM shop.posting WHERE id = 0";
+        let rows = sql::rows(&mut cluster.connect().await?, state).await?;
+        ensure!(rows == [["0", "0"]], "a part is visible: {rows:?}");
         cluster.process().kill().await?;
         drop(holders);
         cluster.restart(&[]).await?;
 
         wait_until_applied(&source, &cluster, 1).await?;
-        wait_until_equal(&source, &cluster).await
+        compare(&mut source.server.connect().await?, &mut cluster.connect().await?, "shop").await?;
+        let view = import.json("status 1").await?;
+        ensure!(view["verification"]["repaired"] == 0, "{view}");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]
@@ -215,6 +220,42 @@ mod slow {
         source.run(&damage).await?;
         let refusal = import.ends_with(1, "rollback 1 --yes").await?;
         ensure!(refusal.contains("differ"), "{refusal}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_follows_a_renamed_column_of_a_parent_that_is_copied_again() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE gate (id INT PRIMARY KEY)",
+            "CREATE TABLE p (id INT PRIMARY KEY)",
+            "CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id))",
+            "INSERT INTO p VALUES (1)",
+            "INSERT INTO c VALUES (1)",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        // The first change makes the follower copy the table, which has the second one by then.
+        let mut holder = source.server.connect().await?;
+        sql::run(&mut holder, &["BEGIN", "SELECT * FROM shop.gate FOR UPDATE"]).await?;
+        let changes = [
+            "USE shop",
+            "INSERT INTO gate VALUES (1)",
+            "ALTER TABLE p ADD at TIMESTAMP NULL",
+            "ALTER TABLE p RENAME COLUMN id TO number",
+        ];
+        sql::run(&mut cluster.connect().await?, &changes).await?;
+        sql::run(&mut holder, &["ROLLBACK"]).await?;
+
+        import.ends_with(0, "rollback 1 --yes").await?;
+        let shown = sql::rows(&mut holder, "SHOW CREATE TABLE shop.c").await?.concat().concat();
+        ensure!(shown.contains("REFERENCES `p` (`number`)"), "{shown}");
+        let joined = "SELECT COUNT(*) FROM shop.c JOIN shop.p ON id = number";
+        ensure!(sql::value(&mut holder, joined).await? == "1");
         Ok(())
     }
 }

@@ -17,6 +17,15 @@ use std::{
     sync::Arc,
 };
 
+/// The size at which a batch is written.
+const BYTES_MAX: usize = 8 << 20;
+const ROWS_MAX: usize = 20_000;
+
+/// Whether this many row changes and bytes fill a batch.
+pub(super) fn is_full(rows: usize, bytes: usize) -> bool {
+    rows >= ROWS_MAX || bytes >= BYTES_MAX
+}
+
 /// A row change as literals.
 pub(super) struct RowChange {
     pub(super) shape: Arc<Shape>,
@@ -88,6 +97,20 @@ impl Batch {
             changes.iter().flat_map(|it| &it.after).map(|it| it.text().len()).sum::<usize>();
         self.changes.extend(changes);
         self.last = at.clone();
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        is_full(self.rows, self.bytes)
+    }
+
+    /// About the size of its changes in a binlog.
+    pub(super) fn logged_bytes(&self) -> usize {
+        let images = self.changes.iter().flat_map(|it| [&it.before, &it.after]).flatten();
+        images.map(|it| it.text().len()).sum()
+    }
+
+    pub(super) fn has_nontransactional_changes(&self) -> bool {
+        !self.sequences.is_empty() || self.changes.iter().any(|it| it.shape.autocommits)
     }
 
     fn reduce(&mut self) {

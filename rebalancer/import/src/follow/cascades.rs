@@ -1,6 +1,6 @@
 //! A cascade is the one change that cannot be repeated: on rows in a later state, it deletes or moves the
 //! children of a key that has been reused. So a record describes each batch with one before that commits.
-//! After a crash it shows whether the batch was committed; if it cannot, a verification follows.
+//! After a crash it shows that the batch was committed; otherwise a verification follows.
 
 use super::batch::Batch;
 use crate::{
@@ -69,7 +69,7 @@ pub(super) struct PendingCascades {
     pub(super) at: Position,
     /// The position that it reaches.
     pub(super) end: Option<Position>,
-    pub(super) before: Witness,
+    pub(super) before: Option<Witness>,
 }
 
 /// The owner's handle to that record.
@@ -88,9 +88,9 @@ impl CascadeLog {
         tracker: &mut Tracker,
     ) -> Result<()> {
         let (catalog, job) = (tracker.importer.fresh_catalog().await?, &mut tracker.job);
-        let Some((record, version)) =
-            job::read::<CascadeRecord>(&catalog, KIND, &job.id.to_string())
-        else {
+        let name = job.id.to_string();
+        self.version = version_of(&catalog, &name);
+        let Some((record, _)) = job::read::<CascadeRecord>(&catalog, KIND, &name) else {
             // Earlier releases keep no record. The cluster's own binlog has the rows of its cascades.
             job.checkpoint.is_suspect |= job.origin == Side::Source
                 && cascading_keys(&catalog, &job.settings.databases).next().is_some();
@@ -98,16 +98,14 @@ impl CascadeLog {
             return self.store(None, None, tracker).await;
         };
 
-        self.version = Some(version);
         self.last = record.at.filter(|_| record.origin == job.origin);
         if self.may_be_repeated(&job.checkpoint.position) {
             match record.outcome {
                 Some((end, after)) if after.reread(target).await? == after => {
                     job.checkpoint.advance(end);
                 }
-                // The batch was rolled back, and no earlier one is repeated.
-                Some(_) => self.store(None, None, tracker).await?,
-                None => job.checkpoint.is_suspect = true,
+                // Other rows do not prove a rollback: a repair or a failover may have changed them.
+                _ => job.checkpoint.is_suspect = true,
             }
         }
         tracker.save().await
@@ -124,14 +122,18 @@ impl CascadeLog {
         target: &mut Server,
         tracker: &Tracker,
     ) -> Result<()> {
-        let (after, checkpoint) = (before.reread(target).await?, &tracker.job.checkpoint);
-        // The parts of a large transaction are repeated from the first, and a suspicion must be raised again.
-        let is_skippable = after != before
-            && !self.may_be_repeated(&checkpoint.position)
+        let checkpoint = &tracker.job.checkpoint;
+        // A transaction that is committed in parts is repeated from the first, and a suspicion must be raised again.
+        let is_skippable = !self.may_be_repeated(&checkpoint.position)
             && !checkpoint.is_suspect
             && !target.has_guessed_zone;
-        let end = end.filter(|end| is_skippable && at.precedes(end));
-        self.store(Some(at), end.map(|end| (end, after)), tracker).await
+        let mut outcome = None;
+        if let Some((end, before)) = end.filter(|end| is_skippable && at.precedes(end)).zip(before)
+        {
+            let after = before.reread(target).await?;
+            outcome = (after != before).then_some((end, after));
+        }
+        self.store(Some(at), outcome, tracker).await
     }
 
     async fn store(
@@ -148,9 +150,13 @@ impl CascadeLog {
     }
 }
 
+fn version_of(catalog: &Catalog, name: &str) -> Option<Epoch> {
+    Some(catalog.records.get(KIND)?.get(name)?.version)
+}
+
 /// The change that removes an import's record, if it has one.
 pub(crate) fn forget(catalog: &Catalog, id: u32) -> Option<Change> {
     let name = id.to_string();
-    let from = catalog.records.get(KIND)?.get(&name)?.version;
+    let from = version_of(catalog, &name)?;
     Some(Change::DropRecord { kind: KIND.to_owned(), name, from })
 }

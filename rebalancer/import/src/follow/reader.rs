@@ -24,7 +24,7 @@ const QUEUED_BYTES_MAX: usize = 32 << 20;
 /// One logged row change.
 pub(super) type Change = shardline_binlog::RowChange;
 
-/// A transaction, a part of one, or an advance of the position. Parts are not applied atomically.
+/// A transaction, a part of one, or an advance of the position.
 pub(super) struct Logged {
     /// Where its transaction starts.
     pub(super) start: Position,

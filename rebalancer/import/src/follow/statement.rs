@@ -73,8 +73,16 @@ pub(super) fn may_differ(query: &Query, table: &ShownTable<'_>, has_other_versio
 
 /// Whether the statement may rename a table or a column.
 pub(super) fn renames(query: &Query) -> bool {
-    let mut words = query.sql.split(|byte| !byte.is_ascii_alphabetic());
-    words.any(|word| [&b"RENAME"[..], b"CHANGE"].iter().any(|it| word.eq_ignore_ascii_case(it)))
+    let is_rename = |spec: &AlterSpec| match spec {
+        AlterSpec::Change { from, to } => to.column().is_none_or(|it| it.name != *from),
+        AlterSpec::RenameColumn(..) | AlterSpec::RenameTable(_) | AlterSpec::Malformed(_) => true,
+        _ => false,
+    };
+    match LoggedStatement::read(query).map(|it| it.subject) {
+        Some(Subject::Alter { alter, .. }) => alter.specs.iter().any(is_rename),
+        Some(Subject::Rename(_)) | None => true,
+        Some(_) => false,
+    }
 }
 
 /// Whether the target's definition may differ after the statement, which only a comparison shows. A server
@@ -218,15 +226,31 @@ mod tests {
             ),
             ("UPDATE t SET a = 1", Effect::Unknown),
         ] {
-            let query = Query {
-                thread_id: 1,
-                error: 0,
-                database: "d".into(),
-                status: Default::default(),
-                variables: Default::default(),
-                sql: sql.into(),
-            };
-            assert_eq!(effect(&query, &["d".to_owned()], true), expected, "{sql}");
+            assert_eq!(effect(&query(sql), &["d".to_owned()], true), expected, "{sql}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_name_of_a_table_or_a_column_is_a_rename() {
+        for (sql, expected) in [
+            ("RENAME TABLE t TO u", true),
+            ("ALTER TABLE t RENAME TO u", true),
+            ("ALTER TABLE t ADD c INT, CHANGE a b INT", true),
+            ("ALTER TABLE t CHANGE a a BIGINT", false),
+            ("ALTER TABLE t ADD `change` INT COMMENT 'rename'", false),
+        ] {
+            assert_eq!(renames(&query(sql)), expected, "{sql}");
+        }
+    }
+
+    fn query(sql: &'static str) -> Query {
+        Query {
+            thread_id: 1,
+            error: 0,
+            database: "d".into(),
+            status: Default::default(),
+            variables: Default::default(),
+            sql: sql.into(),
         }
     }
 }
