@@ -5,6 +5,7 @@ use crate::{
     bind::find_table,
     expand::{self, shadowed},
     lexer::{SqlMode, TokenKind},
+    named_tables::NamedTables,
     parse::Pieces,
     plan::{Refusal, TableName},
     planner::{compute::columns::NeededColumns, functions, named_lock, sequence, session_call},
@@ -75,6 +76,13 @@ pub(crate) fn tables_of_views(
 ) -> Vec<Arc<Table>> {
     let tables = named_views(pieces, catalog, database);
     collect_transitive(FunctionDependencies { tables, ..Default::default() }, catalog).tables
+}
+
+/// The tables that a statement uses, also through views and functions, whether or not they exist.
+pub fn used_tables(names: NamedTables, catalog: &Catalog) -> BTreeSet<(String, String)> {
+    let tables = names.tables.into_iter().map(|it| (it.database, it.table)).collect();
+    let named = FunctionDependencies { tables, calls: names.calls, ..Default::default() };
+    collect_transitive(named, catalog).uses.tables
 }
 
 /// Whether a write to these tables, or its cascades, may need the proxy for a global index or a trigger.

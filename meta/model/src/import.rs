@@ -8,7 +8,7 @@ use crate::{
     id::{Epoch, ShardId},
     version::ClusterVersion,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use std::ops::Range;
 
 /// The kind of the records that hold an [`ImportRoute`], named by its id.
@@ -70,6 +70,42 @@ pub struct ImportRoute {
     pub is_held: bool,
     /// The percentage of passing statements that are rehearsed on the shards.
     pub rehearse_percent: u8,
+}
+
+/// The tables of an import's copy that are not in a state that the source had.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unready {
+    /// The first copy is not verified yet.
+    All,
+    /// These are being copied again, or are ahead of the others, by database and name.
+    Tables(Vec<(String, String)>),
+}
+
+/// The fields of a record of [`JOBS`] that proxies read.
+#[derive(Deserialize)]
+struct JobProgress {
+    state: String,
+    checkpoint: RecopiedTables,
+}
+
+#[derive(Deserialize)]
+struct RecopiedTables {
+    #[serde(default)]
+    partial: Vec<(String, String)>,
+    recopied: Vec<((String, String), IgnoredAny, IgnoredAny)>,
+}
+
+impl Unready {
+    /// Reads the text of a record of [`JOBS`].
+    pub fn of_job(text: &str) -> Self {
+        match serde_json::from_str::<JobProgress>(text) {
+            Ok(JobProgress { state, checkpoint }) if ["ready", "cut_over"].contains(&&*state) => {
+                let ahead = checkpoint.recopied.into_iter().map(|it| it.0);
+                Self::Tables(checkpoint.partial.into_iter().chain(ahead).collect())
+            }
+            _ => Self::All,
+        }
+    }
 }
 
 impl ImportRoute {

@@ -26,6 +26,15 @@ impl SqlError {
         Self::new(1290, b"HY000", "follows_source", RetryClass::Never, text)
     }
 
+    /// A read of a standby's table that is incomplete, or ahead of the others.
+    pub fn being_copied(database: &str, table: &str, import: u32) -> Self {
+        let text = format!(
+            "Table {database}.{table} cannot be read yet, because import {import} is copying it. \
+             Hint: see `shardline import status {import}`, and retry"
+        );
+        Self::new(1205, b"HY000", "being_copied", RetryClass::Statement, text)
+    }
+
     /// A statement timed out waiting for a cutover.
     pub fn held_too_long(limit: std::time::Duration) -> Self {
         Self::held(

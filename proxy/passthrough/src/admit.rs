@@ -27,6 +27,8 @@ pub enum Denial {
     Held(u32, Epoch),
     /// It changes an event, and must wait until this import has enabled the events again.
     EventsPaused(u32),
+    /// It must wait until a standby has copied a table again, or else fail with this error.
+    BeingCopied(SqlError),
     /// It is refused.
     Refused(SqlError),
 }

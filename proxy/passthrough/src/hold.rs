@@ -58,6 +58,15 @@ pub async fn wait(meta: &MetaClient, id: u32, since: Epoch) -> Result<(), SqlErr
     }
 }
 
+/// Waits a moment for a table that a standby copies again. Returns false if the statement, which
+/// `began` to wait then, has waited for long enough. The caller must hold no catalog.
+pub async fn wait_for_copy(meta: &MetaClient, began: Instant) -> bool {
+    let mut epochs = meta.subscribe();
+    epochs.borrow_and_update();
+    let _ = tokio::time::timeout(RELEASE_AFTER / 20, epochs.changed()).await;
+    began.elapsed() < WAIT_MAX
+}
+
 /// Waits until an import has no paused events. The caller must hold no catalog.
 ///
 /// # Errors

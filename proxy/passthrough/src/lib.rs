@@ -9,6 +9,7 @@ mod catalogs;
 pub mod hold;
 pub mod locks;
 pub mod sampler;
+pub mod standby;
 pub mod triggers;
 
 use arc_swap::ArcSwapOption;
@@ -25,6 +26,8 @@ pub struct PassThrough {
     cached: ArcSwapOption<Imports>,
     /// The statements that wait to be rehearsed.
     pub sampler: sampler::Sampler,
+    /// The copies that it serves read-only.
+    pub standbys: standby::Standbys,
 }
 
 /// The unfinished imports of one catalog version.

@@ -12,6 +12,7 @@ mod pass_through;
 mod resumption;
 mod schema_changes;
 mod sources;
+mod standby_reads;
 mod switch_races;
 
 use anyhow::Result;

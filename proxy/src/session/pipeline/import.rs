@@ -3,7 +3,11 @@
 
 use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
-    cluster::{peers::PEER_USER, registry::WAITING_FOR_CUTOVER, schema::texts},
+    cluster::{
+        peers::PEER_USER,
+        registry::{WAITING_FOR_CUTOVER, WAITING_FOR_JOB},
+        schema::texts,
+    },
     error::{SqlError, failure::Failure},
     execute::{Executor, Position, source_triggers, statement::Statement},
     session::Session,
@@ -23,9 +27,11 @@ use shardline_passthrough::{
     locks::{self, SourceLock},
     sampler::{self, Sample},
     source_of,
+    standby::CopyAccess,
 };
 use shardline_router::{
     plan::{LockedTable, Plan, Rewrite, SessionStatement, Single, TableName, Target},
+    refusal::NO_SUCH_TABLE,
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
 };
@@ -52,6 +58,7 @@ fn obstacle(denial: Denial) -> PlanObstacle {
     match denial {
         Denial::Held(id, since) => PlanObstacle::Switching(id, since),
         Denial::EventsPaused(id) => PlanObstacle::EventsPaused(id),
+        Denial::BeingCopied(error) => PlanObstacle::BeingCopied(error),
         Denial::Refused(error) => PlanObstacle::Refused(error),
     }
 }
@@ -191,6 +198,37 @@ fn sample(session: &Session, route: &ImportRoute, template: &Template, input: &B
     });
 }
 
+/// Holds back a read of a standby's table that is being copied.
+#[cold]
+pub(super) fn admit_to_standby(
+    session: &Session,
+    (sql, catalog): (&[u8], &Catalog),
+    plan: &mut Result<AnnotatedPlan, PlanObstacle>,
+) {
+    if session.user == PEER_USER {
+        return;
+    }
+    let reads_rows = match plan {
+        Ok(AnnotatedPlan { plan: Plan::Session(statement), .. }) => {
+            matches!(statement, SessionStatement::ChecksumTables { .. })
+        }
+        Ok(AnnotatedPlan { plan, .. }) => !matches!(plan, Plan::Ddl(_)),
+        // The catalog lacks a table while it is being created again.
+        Err(PlanObstacle::Refused(error)) => error.number == NO_SUCH_TABLE,
+        Err(_) => false,
+    };
+
+    let shared = &session.exec.shared;
+    let imports = shared.pass_through.imports(catalog, &shared.pools);
+    let (query, began) = (reads_rows.then_some(sql), began(session));
+    let admitted = with_facts(session, |session| {
+        shared.pass_through.standbys.admit(&imports, CopyAccess { query, catalog, session, began })
+    });
+    if let Err(denial) = admitted {
+        *plan = Err(obstacle(denial));
+    }
+}
+
 /// Makes a cutover wait for a statement that gives up its catalog before it has run.
 #[cold]
 pub(super) fn enter(
@@ -313,4 +351,20 @@ pub(super) async fn wait_for_events(session: &mut Session, id: u32) -> Result<()
     let waited = session.exec.await_interruptibly(hold::wait_for_events(&meta, id)).await;
     session.exec.registration.set_state("");
     Ok(waited??)
+}
+
+/// Waits a moment for a standby's table, or fails with `timeout`. The caller must hold no catalog snapshot.
+pub(super) async fn wait_for_copy(
+    session: &mut Session,
+    began: Instant,
+    timeout: SqlError,
+) -> Result<(), Failure> {
+    let shared = session.exec.shared.clone();
+    session.exec.registration.set_state(WAITING_FOR_JOB);
+    let waited = session.exec.await_interruptibly(hold::wait_for_copy(&shared.meta, began)).await;
+    session.exec.registration.set_state("");
+    if !waited? {
+        return Err(timeout.into());
+    }
+    Ok(shared.check_lease(Instant::now())?)
 }

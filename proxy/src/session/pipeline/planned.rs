@@ -55,9 +55,10 @@ impl PlanObstacle {
     pub(super) fn may_write(&self) -> bool {
         match self {
             PlanObstacle::Rewrite(Rewrite::RowByRow, _) => true,
-            PlanObstacle::Refused(_) | PlanObstacle::Rewrite(..) | PlanObstacle::SnapshotTooOld => {
-                false
-            }
+            PlanObstacle::Refused(_)
+            | PlanObstacle::Rewrite(..)
+            | PlanObstacle::BeingCopied(_)
+            | PlanObstacle::SnapshotTooOld => false,
             PlanObstacle::NeedsIds { .. }
             | PlanObstacle::Held(_)
             | PlanObstacle::Locked(_)
@@ -83,6 +84,8 @@ pub(crate) enum PlanObstacle {
     Switching(u32, Epoch),
     /// This import has disabled events for its switch, and the statement changes one.
     EventsPaused(u32),
+    /// A standby copies one of its tables again. The error applies if that takes too long.
+    BeingCopied(SqlError),
     /// The statement would miss rows that moved to a shard after the transaction's snapshot.
     SnapshotTooOld,
 }

@@ -148,8 +148,8 @@ impl Session {
         (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
         self.exec.values.runs_events = catalog.runs_events();
         let mut plan = self.plan(statement, known, &catalog);
-        if !matches!(plan, Ok(AnnotatedPlan { plan: Plan::Single(_), .. })) && catalog.has_imports()
-        {
+        if catalog.has_imports() {
+            import::admit_to_standby(self, (statement.sql, &catalog), &mut plan);
             import::enter(self, (statement.sql, &catalog), &mut plan);
         }
         let about_last = matches!(
@@ -193,6 +193,7 @@ impl Session {
                 | PlanObstacle::Held(_)
                 | PlanObstacle::Locked(_)
                 | PlanObstacle::Switching(..)
+                | PlanObstacle::BeingCopied(_)
                 | PlanObstacle::EventsPaused(_),
             ) => {
                 let text = "the statement requested AUTO_INCREMENT values twice";
@@ -292,6 +293,11 @@ impl Session {
                 Err(PlanObstacle::EventsPaused(id)) => {
                     drop(catalog);
                     Box::pin(import::wait_for_events(self, id)).await?;
+                    planned = self.planned(statement, None);
+                }
+                Err(PlanObstacle::BeingCopied(timeout)) => {
+                    drop(catalog);
+                    Box::pin(import::wait_for_copy(self, began, timeout)).await?;
                     planned = self.planned(statement, None);
                 }
                 plan => {

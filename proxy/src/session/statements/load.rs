@@ -208,6 +208,7 @@ impl Session {
                 | PlanObstacle::Held(_)
                 | PlanObstacle::Locked(_)
                 | PlanObstacle::Switching(..)
+                | PlanObstacle::BeingCopied(_)
                 | PlanObstacle::EventsPaused(_),
             ) => {
                 return Err(SqlError::internal("a LOAD DATA chunk could not be planned").into());
