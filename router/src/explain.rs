@@ -141,6 +141,9 @@ impl Compute {
             match fetch.whole {
                 _ if self.statement.traits.writes => {}
                 FullCopyLocation::Nowhere => {}
+                FullCopyLocation::On(shard)
+                    if self
+                        .fetches_from(shard, |(_, it)| it.whole == FullCopyLocation::Nowhere) => {}
                 FullCopyLocation::On(shard) => write!(f, " unless that is {}", name(shard))?,
                 FullCopyLocation::Everywhere => write!(f, " when in a transaction")?,
             }

@@ -3,7 +3,8 @@
 //! are private to the connection, disappear with it, and are not written to the binlog.
 //!
 //! The compute node is a shard's server. It already has every table definition, the broadcast
-//! tables and the single tables homed there; outside a transaction these need no copy.
+//! tables and the single tables homed there; outside a transaction these need no copy, unless a single
+//! table must match rows that are fetched from that server.
 
 pub(super) mod answer;
 pub(crate) mod estimate;

@@ -107,6 +107,18 @@ impl Compute {
         shards.dedup();
         shards
     }
+
+    /// Whether its groups or its copied tables have rows from `shard`. That shard's single tables then need
+    /// copies too: in place they would be read later, and so could show half of a transaction.
+    pub fn fetches_from(
+        &self,
+        shard: ShardId,
+        is_copied: impl Fn((usize, &Fetch)) -> bool,
+    ) -> bool {
+        let of_groups = self.groups.iter().flat_map(|groups| &groups.scatter.parts);
+        let copied = self.fetches.iter().enumerate().filter(|it| is_copied(*it));
+        copied.flat_map(|(_, it)| &it.parts).chain(of_groups).any(|part| part.shard == shard)
+    }
 }
 
 /// The name of the temporary table that holds a derived table's rows.

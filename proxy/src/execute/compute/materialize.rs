@@ -53,7 +53,7 @@ impl Executor {
         }
         // Another connection sees neither uncommitted changes nor temporary tables. Few rows are
         // copied anyway if they supply lookup keys, which must not change before the statement runs.
-        let is_there = |(place, fetch): &(usize, &Fetch)| {
+        let may_stay = |(place, fetch): &(usize, &Fetch)| {
             let (rows, is_reduced) = expected[*place];
             let supplies_keys =
                 order.has(*place) && order.is_source(*place) && rows <= BATCH_MAX as f64;
@@ -63,6 +63,10 @@ impl Executor {
                 FullCopyLocation::Everywhere => !(supplies_keys && is_reduced),
             };
             is_local && !transactional && !self.is_temporary(&fetch.table)
+        };
+        let reads_own_shard = plan.fetches_from(scratch.shard(), |it| !may_stay(&it));
+        let is_there = |it: &(usize, &Fetch)| {
+            may_stay(it) && (!reads_own_shard || it.1.whole == FullCopyLocation::Everywhere)
         };
         let (there, mut copied): (Vec<_>, Vec<_>) =
             plan.fetches.iter().enumerate().partition(is_there);
