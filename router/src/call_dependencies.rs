@@ -354,6 +354,14 @@ pub(crate) fn all_calls(pieces: &Pieces<'_>, database: &str, catalog: &Catalog) 
     collect_transitive(uses(pieces, database), catalog).uses.calls
 }
 
+/// The tables that a statement's functions use, and that the catalog lacks.
+pub(crate) fn missing_tables(pieces: &Pieces<'_>, database: &str, catalog: &Catalog) -> Vec<Name> {
+    let tables = named_views(pieces, catalog, Some(database));
+    let called = FunctionDependencies { tables, ..calls(pieces, Some(database)) };
+    let used = collect_transitive(called, catalog).uses.tables.into_iter();
+    used.filter(|it| find_table(catalog, &it.0, &it.1).is_none()).collect()
+}
+
 /// Whether `sql` may call a stored function that reads tables.
 pub fn reads_tables(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
     catalog.has_functions()

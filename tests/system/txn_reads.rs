@@ -2,6 +2,7 @@
 //! distributed transactions are running, delayed or aborted.
 
 mod characteristics;
+mod compute_plans;
 mod defaults;
 mod parents;
 mod row_locks;

@@ -6,7 +6,7 @@ use super::{
     unparsed,
 };
 use crate::{
-    call_dependencies::all_calls,
+    call_dependencies::{all_calls, missing_tables},
     plan::{Plan, Single, Target},
     planner::{
         Context,
@@ -102,14 +102,22 @@ impl Holds {
     }
 
     /// A shard runs triggers and cascades by itself, so their tables must hold the statement too.
-    /// So must the functions that are being replaced or dropped.
+    /// So must the functions that are being replaced or dropped, and their tables that are being created.
     fn find_indirect(&mut self, context: &Context<'_>) {
         let catalog = context.catalog;
         if catalog.table_locks.is_empty() && !catalog.schema_changes.values().any(|it| it.holds()) {
             return;
         }
         let IndirectTables { read, written, mut calls } = IndirectTables::of(context);
-        calls.extend(all_calls(context.pieces, context.view.database.unwrap_or_default(), catalog));
+        let current = context.view.database.unwrap_or_default();
+        // The shards may have such a table already, and a function would take one's rows for all.
+        for (database, name) in missing_tables(context.pieces, current, catalog) {
+            let object = SchemaObject::Table(database, name);
+            let changes = catalog.schema_changes.values();
+            let changes = changes.filter(|it| it.holds() && it.objects.contains(&object));
+            self.held_tables.extend(changes.map(|it| it.id));
+        }
+        calls.extend(all_calls(context.pieces, current, catalog));
         for (database, name) in &calls {
             let change = catalog.schema_change_of(&SchemaObject::program(database, name));
             self.held_tables
