@@ -63,7 +63,7 @@ pub fn with_definer(sql: &[u8], mode: SqlMode, user: &str) -> Vec<u8> {
 }
 
 /// Sets ALGORITHM and LOCK to DEFAULT, and removes ONLINE. A server may be unable to run a change
-/// without the lock that a shadow table avoids. MySQL numbers rows as the shards do only with COPY.
+/// without the lock that a shadow table avoids. COPY stays, as it can change values. MySQL numbers rows as the shards do only with COPY.
 fn without_method(sql: &[u8], mode: SqlMode) -> Vec<u8> {
     let Some(alter) = AlterTable::parse(sql, mode) else { return sql.to_vec() };
     let is_numbered =
@@ -75,7 +75,8 @@ fn without_method(sql: &[u8], mode: SqlMode) -> Vec<u8> {
             .any(|spec| matches!(spec, AlterSpec::Add(it) if it.column().is_some_and(is_numbered)));
     let methods = alter.options().filter(|it| it.name == "ALGORITHM" || it.name == "LOCK");
     let edits = methods.map(|option| {
-        let is_copy = copies && option.name == "ALGORITHM";
+        let is_copy =
+            option.name == "ALGORITHM" && (copies || option.value.eq_ignore_ascii_case("COPY"));
         (option.value_span.clone(), if is_copy { "COPY" } else { "DEFAULT" })
     });
     let copy = copies.then_some((alter.specs_start..alter.specs_start, " ALGORITHM = COPY, "));
@@ -113,8 +114,9 @@ mod tests {
         for (sql, expected) in [
             (
                 "ALTER TABLE t FORCE, lock=none, ALGORITHM COPY",
-                "ALTER TABLE t FORCE, lock=DEFAULT, ALGORITHM DEFAULT",
+                "ALTER TABLE t FORCE, lock=DEFAULT, ALGORITHM COPY",
             ),
+            ("ALTER TABLE t FORCE, ALGORITHM=INPLACE", "ALTER TABLE t FORCE, ALGORITHM=DEFAULT"),
             ("CREATE INDEX i ON t (a) LOCK SHARED", "CREATE INDEX i ON t (a) LOCK DEFAULT"),
             ("ALTER ONLINE TABLE t FORCE", "ALTER  TABLE t FORCE"),
             ("ALTER TABLE t CHANGE algorithm copy INT", "ALTER TABLE t CHANGE algorithm copy INT"),
