@@ -123,6 +123,13 @@ impl DefinitionEntry {
         });
     }
 
+    /// Makes the statement replace an existing object.
+    pub fn set_or_replace(&mut self) {
+        self.replace("CREATE OR REPLACE", |_, tokens| {
+            tokens.is_keyword(0, "CREATE").then(|| tokens[0].span.range())
+        });
+    }
+
     /// Has a trigger fire before the one of this name. A server stores the text without that clause.
     pub fn set_precedes(&mut self, name: &str) {
         let mut statement = self.statement();

@@ -9,6 +9,7 @@ pub(crate) mod cascades;
 mod direct_writes;
 mod orphans;
 mod reader;
+mod recopy;
 mod schema_changes;
 mod statement;
 mod transaction;

@@ -7,7 +7,7 @@ use crate::{
     dialect::Dialect,
     error::{ImportError, Result},
     follow::Follower,
-    job::{Checkpoint, CopyProgress, Name, ObjectKind, Recopied, State},
+    job::{Checkpoint, CopyProgress, Name, ObjectKind, State},
     objects::{self, KINDS, Pair},
     server::{Log, Server, Sides, other},
     source_history,
@@ -17,12 +17,9 @@ use crate::{
 };
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
-use shardline_replicate::{
-    apply::Applier, checkpoint, copy::Copier, key::Key, verify::has_same_foreign_keys,
-};
+use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
 use shardline_router::lexer::SqlMode;
 use std::{
-    collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -211,7 +208,7 @@ impl Link {
         tracker.save().await
     }
 
-    async fn copy_table(
+    pub(crate) async fn copy_table(
         &mut self,
         name: &Name,
         after: Key,
@@ -263,71 +260,6 @@ impl Link {
                 .push(Vec::from_iter(all.map(|it| (kind(&it.column_type), it.name, it.nullable))));
         }
         Ok(columns[0] != columns[1])
-    }
-
-    /// Returns the target's children of `parents` that have other foreign keys on the origin, as after a rename.
-    async fn outdated_children(
-        &mut self,
-        parents: &[Name],
-        catalog: &Catalog,
-        databases: &[String],
-    ) -> Result<Vec<Name>> {
-        let mut children = BTreeSet::new();
-        for parent in parents {
-            children.extend(self.target.children(parent, catalog).await?);
-        }
-
-        let mut outdated = Vec::new();
-        for child in children.into_iter().filter(|it| databases.contains(&it.0)) {
-            let wanted = self.origin.create_table(&child).await?.unwrap_or_default();
-            let found = self.target.create_table(&child).await?.unwrap_or_default();
-            if !has_same_foreign_keys(&child.0, &wanted, &found) {
-                outdated.push(child);
-            }
-        }
-        Ok(outdated)
-    }
-
-    /// Creates and fills these tables again, or drops those that the origin lacks. The tables that
-    /// their changes cascade to are included, as the follower will skip those changes.
-    pub(crate) async fn recopy(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
-        let catalog = self.target_catalog(tracker).await?.unwrap_or_default();
-        let databases = &tracker.job.settings.databases;
-        let parents = copy_order(&catalog, databases, tables);
-        let outdated = self.outdated_children(&parents, &catalog, databases).await?;
-        let order = copy_order(&catalog, databases, &[tables, &outdated].concat());
-        tracing::info!(import = tracker.job.id, tables = ?order, "copying tables again");
-        let (since, mut writers) = (self.log.visible().await?, None);
-        // The old copies stay whole for as long as a new one is impossible.
-        for name in &order {
-            tables::exact_definition(&mut self.origin, name).await?;
-        }
-        tracker.job.checkpoint.has_stale_list = true;
-        tracker.job.checkpoint.partial.extend(order.iter().cloned());
-        tracker.save().await?;
-        // A server creates no table that lacks a column to which a child refers.
-        for name in &outdated {
-            tables::drop_table(&mut self.target, name).await?;
-        }
-        for name in &order {
-            if tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name)
-                .await?
-            {
-                let writers = match &mut writers {
-                    Some(writers) => writers,
-                    None => {
-                        writers.insert(writer::writers(self.sides.writer(self.target.side)).await?)
-                    }
-                };
-                self.copy_table(name, Key::new(), writers, tracker).await?;
-            }
-        }
-        self.find_direct_writes(&mut tracker.job).await?;
-        tracker.job.checkpoint.partial.retain(|name| !order.contains(name));
-        let (until, recopied) = (self.log.end().await?, &mut tracker.job.checkpoint.recopied);
-        recopied.retain(|Recopied(name, ..)| !order.contains(name));
-        recopied.extend(order.into_iter().map(|name| Recopied(name, since.clone(), until.clone())));
-        tracker.save().await
     }
 }
 

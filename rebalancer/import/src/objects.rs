@@ -145,7 +145,14 @@ impl Server {
         self.run(format!("DROP {} IF EXISTS {}", kind.word(), name.quoted())).await
     }
 
-    /// Creates an object. Returns false if its definer had to be replaced by the session's account.
+    /// Whether one statement can replace an object, so that no reader misses it.
+    fn replaces(&self, kind: ObjectKind) -> bool {
+        let is_routine = matches!(kind, ObjectKind::Function | ObjectKind::Procedure);
+        self.side == Side::Cluster
+            && (kind == ObjectKind::View || (is_routine && self.family() == Family::Mariadb))
+    }
+
+    /// Creates an object, or replaces it if it [can](Self::replaces). Returns false if its definer had to be replaced by the session's account.
     pub(crate) async fn create_object(
         &mut self,
         object: &Object,
@@ -158,6 +165,9 @@ impl Server {
         dialect.adapt_object(&mut object.definition);
         if object.kind == ObjectKind::Event {
             object.definition.disable("DISABLE");
+        }
+        if self.replaces(object.kind) {
+            object.definition.set_or_replace();
         }
         let has_definer =
             self.side != Side::Source || definers::for_source(&mut object, self).await?;
@@ -244,7 +254,7 @@ pub(crate) async fn sync(
 ) -> Result<()> {
     let Pair { origin, target, dialect } = pair;
     let (mut missing, mut kept) = (Vec::new(), left_behind(target, job).await?);
-    let has_triggers = target.side == Side::Cluster;
+    let (mut replaced, has_triggers) = (BTreeSet::new(), target.side == Side::Cluster);
     // An interrupted attempt may have left a database with the collation of one of its programs.
     for database in job.settings.databases.iter().filter(|_| kinds.contains(&ObjectKind::Function))
     {
@@ -261,7 +271,11 @@ pub(crate) async fn sync(
             present.retain(|(name, _)| !kept.iter().any(|entry| is(entry, name)));
             let outdated = outdated(kind, [&wanted, &present], &job.checkpoint.stale);
             for (name, _) in present.iter().filter(|(name, _)| outdated.contains(name)) {
-                target.drop_object(kind, name).await?;
+                if target.replaces(kind) && wanted.iter().any(|it| it.0 == *name) {
+                    replaced.insert((kind, name.clone()));
+                } else {
+                    target.drop_object(kind, name).await?;
+                }
             }
             for (name, _) in wanted.iter().filter(|(name, _)| outdated.contains(name)) {
                 missing.push((kind, name.clone(), String::new()));
@@ -320,6 +334,9 @@ pub(crate) async fn sync(
     }
     job.left_out.retain(|it| kept.contains(it) || kinds.iter().all(|kind| kind.word() != it.kind));
     for (kind, name, reason) in missing {
+        if replaced.contains(&(kind, name.clone())) {
+            target.drop_object(kind, &name).await?;
+        }
         job.leave_out(kind.word(), name.to_string(), reason);
     }
     job.checkpoint.stale.retain(|(kind, _)| !kinds.contains(kind));

@@ -101,27 +101,40 @@ impl Server {
         }
     }
 
-    /// Lists the tables with a foreign key to `parent`. `catalog` is the cluster's, if this is that.
-    pub(crate) async fn children(&mut self, parent: &Name, catalog: &Catalog) -> Result<Vec<Name>> {
+    /// Lists the foreign keys of a database, as their tables and parents. `catalog` is the cluster's, if this is that.
+    pub(crate) async fn references(
+        &mut self,
+        database: &str,
+        catalog: &Catalog,
+    ) -> Result<Vec<[Name; 2]>> {
+        let child = |table: String| Name(database.to_owned(), table);
         if self.side == Side::Cluster {
-            let children = catalog.table(&parent.0, &parent.1).map(|it| catalog.children_of(it));
-            let children = children.into_iter().flatten();
-            return Ok(children
-                .map(|(it, _)| Name(it.database.clone(), it.name.clone()))
-                .collect());
+            let tables = catalog.tables().filter(|it| it.database == database);
+            let keys =
+                tables.flat_map(|table| table.foreign_keys().iter().map(move |key| (table, key)));
+            let parent =
+                |key: &ForeignKey| Name(key.parent_database.clone(), key.parent_table.clone());
+            return Ok(keys.map(|(table, key)| [child(table.name.clone()), parent(key)]).collect());
         }
         let sql = format!(
-            "SELECT constraint_schema, table_name FROM information_schema.referential_constraints \
-             WHERE unique_constraint_schema = {} AND referenced_table_name = {}",
-            utf8_literal(&parent.0),
-            utf8_literal(&parent.1)
+            "SELECT table_name, referenced_table_schema, referenced_table_name \
+             FROM information_schema.key_column_usage \
+             WHERE table_schema = {} AND referenced_table_name IS NOT NULL",
+            utf8_literal(database)
         );
-        Ok(self
-            .texts(&sql)
-            .await?
-            .into_iter()
-            .map(|[database, name]| Name(database, name))
-            .collect())
+        let rows = self.texts(&sql).await?.into_iter();
+        Ok(rows.map(|[table, schema, parent]| [child(table), Name(schema, parent)]).collect())
+    }
+
+    /// Lists the constraints whose names are unique in a database, as their tables and lower-case names.
+    pub(crate) async fn constraints(&mut self, database: &str) -> Result<Vec<[String; 2]>> {
+        let check = if self.family() == Family::Mysql { ", 'CHECK'" } else { "" };
+        let sql = format!(
+            "SELECT table_name, LOWER(constraint_name) FROM information_schema.table_constraints \
+             WHERE table_schema = {} AND constraint_type IN ('FOREIGN KEY'{check})",
+            utf8_literal(database)
+        );
+        self.texts(&sql).await
     }
 
     /// Reads a base table's exact definition.

@@ -9,6 +9,7 @@ mod life;
 mod name_resolution;
 mod obstacles;
 mod pass_through;
+mod related_tables;
 mod resumption;
 mod schema_changes;
 mod sources;

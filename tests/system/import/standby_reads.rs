@@ -124,4 +124,23 @@ mod slow {
         ensure!(sql::error_of(&mut early, BOTH).await? == 1412);
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn readers_do_not_miss_a_view_that_is_replaced() -> Result<()> {
+        const LAST: u32 = 10;
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let view = |n: u32| format!("CREATE OR REPLACE VIEW shop.version AS SELECT {n} AS n");
+        source.run(&["CREATE DATABASE shop", &view(0)]).await?;
+        let start = format!("start {} --follow-only --yes", source.arguments("shop"));
+        import.ends_with(0, &start).await?;
+
+        let (mut client, deadline) = (cluster.connect().await?, Instant::now() + HANG);
+        for n in 1..=LAST {
+            source.run(&[view(n)]).await?;
+            while sql::value(&mut client, "SELECT n FROM shop.version").await? != n.to_string() {
+                ensure!(Instant::now() < deadline, "the standby does not follow");
+            }
+        }
+        Ok(())
+    }
 }

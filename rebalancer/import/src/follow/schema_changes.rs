@@ -39,15 +39,6 @@ impl Link {
         self.copy_anew(&[table], tracker).await
     }
 
-    /// Copies tables again, and reads on from the checkpoint.
-    pub(crate) async fn copy_anew(&mut self, tables: &[Name], tracker: &mut Tracker) -> Result<()> {
-        self.protect_direct_writes(tables, tracker).await?;
-        (self.follower.reader, self.follower.scan) = (None, None);
-        self.follower.shapes.clear();
-        self.follower.changed.extend(tables.iter().cloned());
-        self.recopy(tables, tracker).await
-    }
-
     pub(super) async fn apply_effect(
         &mut self,
         effect: Effect,
@@ -70,11 +61,20 @@ impl Link {
                 }
             }
             Effect::Replay(names) | Effect::Copy(names)
-                if names.iter().all(|it| checkpoint.is_copied(it, at)) => {}
+                if names.iter().all(|it| checkpoint.is_copied(it, at)) =>
+            {
+                let mut outdated = self.outdated_children(&names, tracker).await?;
+                outdated.retain(|it| !tracker.job.checkpoint.is_copied(it, at));
+                if !outdated.is_empty() {
+                    return self.copy_anew(&outdated, tracker).await;
+                }
+            }
             Effect::Replay(names) if !names.iter().any(|it| checkpoint.overlaps_copy(it, at)) => {
                 checkpoint.has_stale_list = true;
                 checkpoint.is_suspect |= query.is_some_and(statement::needs_verification);
-                if !self.replay(query, &names, tracker).await? {
+                if self.has_later_child(query, &names, at, tracker).await?
+                    || !self.replay(query, &names, tracker).await?
+                {
                     return self.copy_anew(&names, tracker).await;
                 }
             }
@@ -94,6 +94,22 @@ impl Link {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
+    }
+
+    /// Whether the statement at `at` would rename the parent of a foreign key that may have the new name already.
+    async fn has_later_child(
+        &mut self,
+        query: Option<&Query>,
+        parents: &[Name],
+        at: &Position,
+        tracker: &Tracker,
+    ) -> Result<bool> {
+        let checkpoint = &tracker.job.checkpoint;
+        if !checkpoint.has_later_copy(at) || !query.is_some_and(statement::renames) {
+            return Ok(false);
+        }
+        let children = self.children(parents, tracker).await?;
+        Ok(children.iter().any(|it| checkpoint.overlaps_copy(it, at)))
     }
 
     /// Runs a schema change on the target, once. Returns false if its tables must be copied instead.

@@ -12,6 +12,7 @@ use shardline_syntax::ddl::{
 
 /// A conversion from or to these types depends on the session's clock, time zone or rounding.
 const TEMPORAL: [&str; 3] = ["timestamp", "datetime", "time"];
+const FLOATING: [&str; 3] = ["float", "double", "real"];
 
 /// What to do about a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,8 +86,8 @@ pub(super) fn renames(query: &Query) -> bool {
     }
 }
 
-/// Whether the target's definition may differ after the statement, which only a comparison shows. A server
-/// replaces an index that it has made for a foreign key, and a session may choose a default collation.
+/// Whether the target may differ after the statement, which only a comparison shows. A server replaces an index
+/// that it has made for a foreign key. A session may choose a default collation, or an algorithm that rounds.
 pub(super) fn needs_verification(query: &Query) -> bool {
     let Some(Subject::Alter { alter, .. }) = LoggedStatement::read(query).map(|it| it.subject)
     else {
@@ -98,7 +99,14 @@ pub(super) fn needs_verification(query: &Query) -> bool {
         has(|it| matches!(it, AttributeKind::Charset(_)))
             && !has(|it| matches!(it, AttributeKind::Collate(_)))
     };
-    alter.elements().any(|it| it.is_foreign_key() || it.column().is_some_and(lacks_collation))
+    let may_round = |spec: &AlterSpec| {
+        let AlterSpec::Change { to, .. } = spec else { return false };
+        to.column().is_some_and(|it| FLOATING.contains(&&*it.type_name) && it.arguments.len() == 2)
+    };
+    alter.specs.iter().any(may_round)
+        || alter
+            .elements()
+            .any(|it| it.is_foreign_key() || it.column().is_some_and(lacks_collation))
 }
 
 /// Versions differ in executable comments, constraints, expressions and default collations.
@@ -241,6 +249,13 @@ mod tests {
         ] {
             assert_eq!(renames(&query(sql)), expected, "{sql}");
         }
+    }
+
+    #[test]
+    fn a_new_scale_of_a_floating_point_column_is_verified() {
+        assert!(needs_verification(&query("ALTER TABLE t MODIFY d DOUBLE(12, 2)")));
+        assert!(needs_verification(&query("ALTER TABLE t MODIFY d DOUBLE PRECISION(12, 2)")));
+        assert!(!needs_verification(&query("ALTER TABLE t MODIFY d DOUBLE, ADD e FLOAT(5, 2)")));
     }
 
     fn query(sql: &'static str) -> Query {

@@ -112,6 +112,7 @@ impl Column {
         if cursor.eat("VARYING") {
             "varchar".clone_into(&mut type_name);
         }
+        cursor.eat("PRECISION");
         if is_national {
             type_name = if type_name == "varchar" { "nvarchar" } else { "nchar" }.to_owned();
         }
