@@ -4,7 +4,6 @@ import { defineConfig } from "vite";
 
 export default defineConfig({
   base: "/",
-  esbuild: { jsx: "automatic", jsxImportSource: "preact", legalComments: "none" },
   build: {
     target: "es2022",
     assetsInlineLimit: 0,
@@ -12,7 +11,7 @@ export default defineConfig({
     cssCodeSplit: false,
     reportCompressedSize: false,
     sourcemap: false,
-    rollupOptions: {
+    rolldownOptions: {
       output: {
         entryFileNames: "assets/[name]-[hash].js",
         chunkFileNames: "assets/[name]-[hash].js",

@@ -9,7 +9,7 @@ const faults = [];
 
 const files = readdirSync(new URL("dist", here), { recursive: true, withFileTypes: true })
   .filter((entry) => entry.isFile())
-  .map((entry) => `${(entry.parentPath ?? entry.path).replace(/\/$/, "")}/${entry.name}`);
+  .map((entry) => `${entry.parentPath.replace(/\/$/, "")}/${entry.name}`);
 const read = (file) => readFileSync(file, "utf8");
 
 const scripts = files.filter((file) => file.endsWith(".js"));
@@ -37,7 +37,7 @@ for (const key of en) {
 
 const sources = readdirSync(new URL("src", here), { recursive: true, withFileTypes: true })
   .filter((entry) => entry.isFile() && /\.tsx?$/.test(entry.name))
-  .map((entry) => read(`${entry.parentPath ?? entry.path}/${entry.name}`))
+  .map((entry) => read(`${entry.parentPath}/${entry.name}`))
   .join("\n");
 const families = /^(account_(limit|state)|mark|resolution|rule_(action|effect|limit|state)|statement_advice|timing|advice_finding|advice_impact|advice_reason|advise\.count|import_row|verb|range|approval_state|approvals\.(approve|refuse)|theme|sql\.tab|sql\.order|phase|move|wish|kind|role|proxy_state|user_role|scope|via|audit_phase|table_kind|environment|state|reason|level|fix|receivers\.form|inspection\.note|config_kind|config_state|backup_state|note|policy|healing\.effect)\./;
 for (const key of en) {

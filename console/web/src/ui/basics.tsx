@@ -147,14 +147,18 @@ export function Field({ id, label, note, wrong, children }: FieldProps): JSX.Ele
   );
 }
 
+/** Preact types an input's attributes by its `type`, and accepts only a union of whole cases. */
+type InputKind = { type: "text" } | { type: "password" } | { type: "datetime-local" };
+
 interface InputProps {
-  id: string; value: string; onInput: (value: string) => void; type?: string; placeholder?: string; autocomplete?: string;
+  id: string; value: string; onInput: (value: string) => void; type?: InputKind["type"]; placeholder?: string; autocomplete?: string;
   noted?: boolean; required?: boolean; inputmode?: "numeric"; filter?: boolean;
 }
 
 export function Input({ id, value, onInput, type = "text", placeholder, autocomplete = "off", noted = false, required = false, inputmode, filter = false }: InputProps): JSX.Element {
+  const kind: InputKind = { type };
   return (
-    <input id={id} class={filter ? "input filter" : "input"} type={type} value={value} placeholder={placeholder} autocomplete={autocomplete} required={required}
+    <input id={id} class={filter ? "input filter" : "input"} {...kind} value={value} placeholder={placeholder} autocomplete={autocomplete} required={required}
       inputMode={inputmode} step={type === "datetime-local" ? 1 : undefined} spellcheck={false} aria-describedby={noted ? `${id}-note` : undefined}
       onInput={(event) => onInput(event.currentTarget.value)} />
   );

@@ -1,6 +1,6 @@
 // Side drawers that show a page's equivalent commands or confirm a change.
 import type { ComponentChildren, JSX } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api/client";
 import { t } from "../text";
 import { Button, Field, Input, Notice, Problem } from "./basics";
@@ -10,7 +10,8 @@ interface DrawerProps { title: string; close: () => void; children: ComponentChi
 
 export function Drawer({ title, close, children, foot }: DrawerProps): JSX.Element {
   const dialog = useRef<HTMLDialogElement>(null);
-  useEffect(() => {
+  // Only a dialog that is closed before it leaves the page returns the focus to its opener.
+  useLayoutEffect(() => {
     const shown = dialog.current;
     shown?.showModal();
     return () => shown?.close();

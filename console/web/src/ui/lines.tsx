@@ -73,7 +73,7 @@ function options(props: LinesProps, width: number, point_at: (index: number | nu
 export function Lines(props: LinesProps): JSX.Element {
   const { title, note, times, lines, format, waiting } = props;
   const place = useRef<HTMLDivElement>(null);
-  const plot = useRef<uPlot>();
+  const plot = useRef<uPlot | undefined>(undefined);
   const [as_table, set_as_table] = useState(false);
   const [at, set_at] = useState<number | null>(null);
   const theme = useStore(shown_theme);
