@@ -9,7 +9,7 @@
  * Only ib_logfile* is slowed. Bytes are counted by how far the log has come, not by the
  * bytes of the writes: the log's last block is written again and again as it fills.
  *
- * build: cc -O2 -shared -fPIC -o slowdisk.so slowdisk.c
+ * build: cc -std=c23 -O2 -shared -fPIC -o slowdisk.so slowdisk.c
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -21,9 +21,9 @@
 #include <unistd.h>
 
 /* Behind this offset the log is a ring; in front of it are headers, which are not counted. */
-#define RING_START 12288
+static constexpr off_t RING_START = 12288;
 /* How much of an unused second is kept for later. */
-#define SAVED_MAX_S 0.005
+static constexpr double SAVED_MAX_S = 0.005;
 
 static double latency_s, bytes_per_s;
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -31,7 +31,7 @@ static off_t reached;     /* end of the newest redo written */
 static double unpaid;     /* redo bytes written since the last sync */
 static double free_at;    /* when the disk will have taken all that was synced */
 
-__attribute__((constructor)) static void read_settings(void)
+[[gnu::constructor]] static void read_settings(void)
 {
     const char *text;
     if ((text = getenv("SLOWDISK_LATENCY_US")))
@@ -40,13 +40,13 @@ __attribute__((constructor)) static void read_settings(void)
         bytes_per_s = atof(text);
 }
 
-static int is_redo_log(int fd)
+static bool is_redo_log(int fd)
 {
     char link[32], path[1024];
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     ssize_t length = readlink(link, path, sizeof path - 1);
     if (length <= 0)
-        return 0;
+        return false;
     path[length] = 0;
     const char *name = strrchr(path, '/');
     return name && strncmp(name, "/ib_logfile", 11) == 0;
@@ -60,7 +60,7 @@ static void count(int fd, size_t size, off_t offset)
     pthread_mutex_lock(&lock);
     /* A write that far behind is the ring's next round. The server never lets the
        newest redo come close to the oldest, so half of the ring tells them apart. */
-    int next_round = end + (16 << 20) < reached;
+    bool next_round = end + (16 << 20) < reached;
     if (reached == 0 || next_round)
         reached = offset;
     if (end > reached) {
@@ -89,11 +89,11 @@ static void wait_for_disk(int fd)
         pthread_mutex_unlock(&lock);
     }
     struct timespec nap = {(time_t)wait_s, (long)((wait_s - (time_t)wait_s) * 1e9)};
-    nanosleep(&nap, NULL);
+    nanosleep(&nap, nullptr);
 }
 
 /* The C library's own function of this name. */
-#define NEXT(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+#define NEXT(name) ((typeof(&name))dlsym(RTLD_NEXT, #name))
 
 ssize_t pwrite(int fd, const void *data, size_t size, off_t offset)
 {

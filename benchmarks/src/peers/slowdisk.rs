@@ -32,7 +32,7 @@ impl SlowDisk {
         let (source, library) = (folder.join("slowdisk.c"), folder.join("slowdisk.so"));
         fs::write(&source, SOURCE).context("writing slowdisk.c")?;
         let output = Command::new("cc")
-            .args(["-O2", "-shared", "-fPIC", "-o"])
+            .args(["-std=c23", "-O2", "-shared", "-fPIC", "-o"])
             .args([&library, &source])
             .output()
             .await

@@ -10,12 +10,12 @@
 #include <unistd.h>
 
 /* Whether nothing can be written up to there. Servers run in their data folder. */
-static int no_room(int fd, off_t end)
+static bool no_room(int fd, off_t end)
 {
     struct stat about;
 
     if (fd <= STDERR_FILENO || fstat(fd, &about) != 0 || !S_ISREG(about.st_mode))
-        return 0;
+        return false;
     return end > about.st_size && access("../full", F_OK) == 0;
 }
 

@@ -13,7 +13,7 @@ pub(crate) fn library(folder: &Folder) -> Result<String> {
     let source = shardline_tests::checkout().join("tests/soak/failover/full_disk.c");
     let library = folder.path().join("full_disk.so").display().to_string();
     let made = Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-o", &library])
+        .args(["-std=c23", "-shared", "-fPIC", "-O1", "-o", &library])
         .arg(source)
         .arg("-ldl")
         .output()
