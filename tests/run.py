@@ -53,7 +53,7 @@ class Step:
     stall_minutes: float = 45
     seeds: int = 0
 
-    def for_each_seed(self) -> list["Step"]:
+    def for_each_seed(self) -> list[Step]:
         """Returns a copy of the step for each of its seeds, or else the step itself."""
         seeds = [{"SHARDLINE_SEED": str(seed)} for seed in range(1, self.seeds + 1)]
         return [replace(self, env=self.env | seed) for seed in seeds] or [self]
