@@ -81,8 +81,9 @@ pub(crate) fn planning_catalog(session: &Session, sql: &[u8]) -> Arc<Catalog> {
     if catalog.has_imports() { during_import(session, sql, catalog) } else { catalog }
 }
 
+/// Returns the catalog that replaces the cluster's while it has imports.
 #[cold]
-fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>) -> Arc<Catalog> {
+pub(super) fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>) -> Arc<Catalog> {
     let shared = &session.exec.shared;
     let imports = shared.pass_through.imports(&catalog, &shared.pools);
     if session.importer.is_some() {

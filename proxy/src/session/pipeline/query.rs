@@ -144,11 +144,15 @@ impl Session {
         statement: &Statement<'_>,
         known: Option<&mut Option<CachedTemplate>>,
     ) -> PlannedStatement {
-        let catalog = import::planning_catalog(self, statement.sql);
+        let mut catalog = self.exec.catalog_of(statement.sql);
+        let has_imports = catalog.has_imports();
+        if has_imports {
+            catalog = import::during_import(self, statement.sql, catalog);
+        }
         (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
         self.exec.values.runs_events = catalog.runs_events();
         let mut plan = self.plan(statement, known, &catalog);
-        if catalog.has_imports() {
+        if has_imports {
             import::admit_to_standby(self, (statement.sql, &catalog), &mut plan);
             import::enter(self, (statement.sql, &catalog), &mut plan);
         }
