@@ -2,8 +2,8 @@
 //! initializes Raft. In an existing cluster, the node is new or has lost entries that it once
 //! acknowledged, so it must not vote until it has caught up.
 
-use crate::{command::MetaRaft, config::Config, service::Context};
-use openraft::{BasicNode, Raft};
+use crate::{config::Config, raft_types::Raft, service::Context};
+use openraft::{BasicNode, rt::WatchReceiver};
 use shardline_meta_client::{
     ClusterStatus,
     frame::FrameError,
@@ -82,7 +82,8 @@ pub(crate) async fn begin(
             "this node has no data but the cluster does; it will not vote until it has caught up"
         );
         let mut metrics = context.raft.metrics();
-        let caught_up = metrics.wait_for(|now| now.last_applied.is_some_and(|at| at.index >= owed));
+        let caught_up =
+            metrics.wait_until(|now| now.last_applied.is_some_and(|at| at.index >= owed));
         caught_up.await.map_err(|_| "Raft has stopped".to_owned())?;
         tracing::info!("this node has caught up and can vote");
     }
@@ -111,7 +112,7 @@ fn catch_up_index(others: &[Option<ClusterStatus>]) -> Option<u64> {
     (nothing || answered == others.len()).then_some(most)
 }
 
-async fn initialise(raft: &Raft<MetaRaft>, config: &Config) -> Result<(), String> {
+async fn initialise(raft: &Raft, config: &Config) -> Result<(), String> {
     let members: BTreeMap<u64, BasicNode> = config
         .members
         .iter()

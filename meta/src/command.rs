@@ -10,20 +10,7 @@ use shardline_model::{
     change::{Change, ChangeResult},
     id::{Epoch, Incarnation, ProxyId, TableId},
 };
-use std::{collections::BTreeSet, io::Cursor, sync::Arc};
-
-openraft::declare_raft_types!(
-    /// The openraft type configuration.
-    pub(crate) MetaRaft:
-        D = Command,
-        R = CommandResult,
-        NodeId = u64,
-        Node = openraft::BasicNode,
-        Entry = openraft::Entry<MetaRaft>,
-        SnapshotData = Cursor<Vec<u8>>,
-        Responder = openraft::impls::OneshotResponder<MetaRaft>,
-        AsyncRuntime = openraft::TokioRuntime,
-);
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
 /// A log entry. Its effect depends only on the entry and the current state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -48,6 +35,22 @@ pub(crate) enum Command {
 }
 
 shardline_meta_client::message!(Command);
+
+/// Shows only the kind: Raft logs commands, and a change may contain password hashes.
+impl fmt::Display for Command {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Change { .. } => "change",
+            Self::Reserve { .. } => "reserve",
+            Self::GrantLease { .. } => "grant lease",
+            Self::ReleaseLease { .. } => "release lease",
+            Self::ExpireLease { .. } => "expire lease",
+            Self::MarkFenced { .. } => "mark fenced",
+            Self::MarkSwept { .. } => "mark swept",
+            Self::Plant { .. } => "bootstrap",
+        })
+    }
+}
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

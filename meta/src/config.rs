@@ -145,7 +145,8 @@ impl Timing {
             max_payload_entries: 256,
             replication_lag_threshold: self.snapshot_entries.saturating_add(self.kept_entries),
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_entries),
-            snapshot_max_chunk_size: 1 << 20,
+            // A wiped node may come back under its id: its log then starts over.
+            allow_log_reversion: Some(true),
             max_in_snapshot_log_to_keep: self.kept_entries,
             ..openraft::Config::default()
         }

@@ -2,7 +2,7 @@
 //! decides which leases have expired.
 
 use crate::{command::Command, service::Context};
-use openraft::ServerState;
+use openraft::{ServerState, rt::WatchReceiver};
 use shardline_base::Shutdown;
 use std::{
     sync::Arc,
@@ -25,7 +25,7 @@ pub(crate) async fn run(context: Arc<Context>, shutdown: Shutdown) {
 async fn end_due_leases(context: &Context) {
     let metrics = context.raft.metrics();
     let term = {
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         if metrics.state != ServerState::Leader {
             return;
         }

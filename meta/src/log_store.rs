@@ -2,12 +2,13 @@
 //! write is reported to Raft, which then stops the node.
 
 use crate::{
-    command::MetaRaft,
+    log_entry::LogEntry,
     log_format::{self, LogFormat, VALUES},
+    raft_types::{Entry, LogId, MetaRaft, Vote},
 };
 use openraft::{
-    Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote,
-    storage::{LogFlushed, RaftLogStorage},
+    LogState, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
 use redb::{
     Database, Durability, ReadOnlyTable, ReadableDatabase, ReadableTable, WriteTransaction,
@@ -31,7 +32,6 @@ const READ_BYTES_MAX: usize = 8 << 20;
 /// redb's cache, in bytes. The log is short-lived and mostly read from its end.
 const CACHE_BYTES: usize = 32 << 20;
 
-type Result<T, E = StorageError<u64>> = std::result::Result<T, E>;
 /// A low-level failure: a redb error, an I/O error or corrupt data.
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -88,9 +88,9 @@ impl LogStore {
 
     /// Runs one write transaction on a blocking thread. Dropping the future does not cancel it;
     /// Raft issues its writes sequentially.
-    async fn write<F>(&self, durability: Durability, work: F) -> std::result::Result<(), Failure>
+    async fn write<F>(&self, durability: Durability, work: F) -> Result<(), Failure>
     where
-        F: FnOnce(&WriteTransaction) -> std::result::Result<(), Failure> + Send + 'static,
+        F: FnOnce(&WriteTransaction) -> Result<(), Failure> + Send + 'static,
     {
         let database = self.database.clone();
         let writing = tokio::task::spawn_blocking(move || {
@@ -108,8 +108,8 @@ impl LogStore {
         name: &'static str,
         value: &T,
         durability: Durability,
-    ) -> std::result::Result<(), Failure> {
-        let bytes = postcard::to_stdvec(value)?;
+    ) -> Result<(), Failure> {
+        let bytes = postcard::to_vec(value)?;
         self.write(durability, move |write| {
             write.open_table(VALUES)?.insert(name, bytes.as_slice())?;
             Ok(())
@@ -117,10 +117,7 @@ impl LogStore {
         .await
     }
 
-    fn get<T: DeserializeOwned>(
-        &self,
-        name: &'static str,
-    ) -> std::result::Result<Option<T>, Failure> {
+    fn get<T: DeserializeOwned>(&self, name: &'static str) -> Result<Option<T>, Failure> {
         let values = self.database.begin_read()?.open_table(VALUES)?;
         let found = values.get(name)?;
         Ok(found.map(|bytes| postcard::from_bytes(bytes.value())).transpose()?)
@@ -130,11 +127,11 @@ impl LogStore {
         &self,
         range: impl RangeBounds<u64>,
         bytes_max: usize,
-    ) -> std::result::Result<Vec<Entry<MetaRaft>>, Failure> {
+    ) -> Result<Vec<Entry>, Failure> {
         let (format, table) = self.read_entries()?;
         let mut entries = Vec::new();
         let mut bytes_read = 0;
-        for item in table.range(range)? {
+        for item in table.range((range.start_bound().cloned(), range.end_bound().cloned()))? {
             let (_, bytes) = item?;
             entries.push(decode(format, bytes.value())?);
             bytes_read += bytes.value().len();
@@ -145,44 +142,38 @@ impl LogStore {
         Ok(entries)
     }
 
-    fn last_entry(&self) -> std::result::Result<Option<Entry<MetaRaft>>, Failure> {
+    fn last_entry(&self) -> Result<Option<Entry>, Failure> {
         let (format, table) = self.read_entries()?;
         let last = table.last()?;
         last.map(|(_, bytes)| decode(format, bytes.value())).transpose()
     }
 }
 
-fn any(failure: &Failure) -> openraft::AnyError {
-    openraft::AnyError::from_dyn(&**failure, None)
-}
-
 impl RaftLogReader<MetaRaft> for LogStore {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry<MetaRaft>>> {
+    ) -> io::Result<Vec<Entry>> {
         let read = self.entries(range, usize::MAX);
-        read.map_err(|failure| StorageIOError::read_logs(any(&failure)).into())
+        read.map_err(io::Error::other)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry<MetaRaft>>> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.get(VOTE).map_err(io::Error::other)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let read = self.entries(start..end, READ_BYTES_MAX);
-        read.map_err(|failure| StorageIOError::read_logs(any(&failure)).into())
+        read.map_err(io::Error::other)
     }
 }
 
 impl RaftLogStorage<MetaRaft> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<MetaRaft>> {
-        let failed =
-            |failure: Failure| StorageError::from(StorageIOError::read_logs(any(&failure)));
-        let last_purged_log_id = self.get::<LogId<u64>>(PURGED).map_err(failed)?;
-        let last_entry = self.last_entry().map_err(failed)?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<MetaRaft>> {
+        let last_purged_log_id = self.get::<LogId>(PURGED).map_err(io::Error::other)?;
+        let last_entry = self.last_entry().map_err(io::Error::other)?;
         let last_log_id = last_entry.map(|entry| entry.log_id).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
@@ -191,73 +182,68 @@ impl RaftLogStorage<MetaRaft> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<()> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let saved = self.put(VOTE, vote, Durability::Immediate).await;
-        saved.map_err(|failure| StorageIOError::write_vote(any(&failure)).into())
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>> {
-        self.get(VOTE).map_err(|failure| StorageIOError::read_vote(any(&failure)).into())
+        saved.map_err(io::Error::other)
     }
 
     /// Not durable: it only lets a restarted node apply its log before contacting the leader.
-    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<()> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let saved = self.put(COMMITTED, &committed, Durability::None).await;
-        saved.map_err(|failure| StorageIOError::write_logs(any(&failure)).into())
+        saved.map_err(io::Error::other)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>> {
-        let read = self.get::<Option<LogId<u64>>>(COMMITTED);
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let read = self.get::<Option<LogId>>(COMMITTED);
         let read = read.map(Option::flatten);
-        read.map_err(|failure| StorageIOError::read_logs(any(&failure)).into())
+        read.map_err(io::Error::other)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<MetaRaft>) -> Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<MetaRaft>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<MetaRaft>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        I: IntoIterator<Item = Entry> + Send,
+        I::IntoIter: Send,
     {
         let encoded = entries
             .into_iter()
-            .map(|entry| Ok((entry.log_id.index, codec::encode(&entry)?)))
-            .collect::<std::result::Result<Vec<_>, CodecError>>();
+            .map(|entry| Ok((entry.log_id.index, codec::encode(&LogEntry::from(entry))?)))
+            .collect::<Result<Vec<_>, CodecError>>();
         let written = match encoded {
             Ok(encoded) => self.write(Durability::Immediate, |write| insert(write, encoded)).await,
             Err(error) => Err(error.into()),
         };
         match written {
             Ok(()) => {
-                callback.log_io_completed(Ok(()));
+                callback.io_completed(Ok(()));
                 Ok(())
             }
             Err(failure) => {
-                callback.log_io_completed(Err(io::Error::other(failure.to_string())));
-                Err(StorageIOError::write_logs(any(&failure)).into())
+                callback.io_completed(Err(io::Error::other(failure.to_string())));
+                Err(io::Error::other(failure))
             }
         }
     }
 
-    async fn truncate(&mut self, log_id: LogId<u64>) -> Result<()> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let first = last.map_or(0, |last| last.index + 1);
         let truncated = self.write(Durability::Immediate, move |write| {
-            write
-                .open_table(format_of(write)?.entries())?
-                .retain_in(log_id.index.., |_, _| false)?;
+            write.open_table(format_of(write)?.entries())?.retain_in(first.., |_, _| false)?;
             Ok(())
         });
         let truncated = truncated.await;
-        truncated.map_err(|failure| StorageIOError::write_logs(any(&failure)).into())
+        truncated.map_err(io::Error::other)
     }
 
-    async fn purge(&mut self, log_id: LogId<u64>) -> Result<()> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         let purged = self.write(Durability::Immediate, move |write| {
-            let bytes = postcard::to_stdvec(&log_id)?;
+            let bytes = postcard::to_vec(&log_id)?;
             write.open_table(VALUES)?.insert(PURGED, bytes.as_slice())?;
             write
                 .open_table(format_of(write)?.entries())?
                 .retain_in(..=log_id.index, |_, _| false)?;
             Ok(())
         });
-        purged.await.map_err(|failure| StorageIOError::write_logs(any(&failure)).into())
+        purged.await.map_err(io::Error::other)
     }
 }
 
@@ -265,9 +251,9 @@ fn format_of(write: &WriteTransaction) -> Result<LogFormat, redb::Error> {
     LogFormat::of(&write.open_table(VALUES)?)
 }
 
-fn decode(format: LogFormat, stored: &[u8]) -> Result<Entry<MetaRaft>, Failure> {
+fn decode(format: LogFormat, stored: &[u8]) -> Result<Entry, Failure> {
     let (version, bytes) = format.unpack(stored)?;
-    Ok(codec::decode(version, bytes)?)
+    Ok(codec::decode::<LogEntry>(version, bytes)?.into())
 }
 
 /// Inserts entries by index. The first entry of a newer version migrates the file.

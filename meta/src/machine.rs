@@ -3,36 +3,26 @@
 //! the snapshot plus the log.
 
 use crate::{
-    command::{Command, CommandResult, MetaRaft},
+    command::{Command, CommandResult},
+    raft_messages::SnapshotHeader,
+    raft_types::{Entry, LogId, MetaRaft, Snapshot, SnapshotMeta, StoredMembership},
     snapshot_file::{self, SnapshotFileError},
     state::State,
     watch_feed::WatchFeed,
 };
+use futures_util::{Stream, TryStreamExt};
 use openraft::{
-    AnyError, Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
-    SnapshotMeta, StorageError, StorageIOError, StoredMembership, storage::RaftStateMachine,
+    EntryPayload, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
 };
 use parking_lot::Mutex;
 use shardline_meta_client::codec::{self, CodecError, Encoded};
-use shardline_model::version::ClusterVersion;
 use std::{
-    io::Cursor,
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
-
-type Meta = SnapshotMeta<u64, openraft::BasicNode>;
-type Result<T, E = StorageError<u64>> = std::result::Result<T, E>;
-
-/// Precedes the body's version in a snapshot's id, the only part of Raft's snapshot messages that
-/// is ours. The first release treats ids as opaque, and writes none with this mark.
-const VERSION_MARK: &str = "-v";
-
-/// Returns the version in which the body of a snapshot is encoded.
-fn body_version(meta: &Meta) -> ClusterVersion {
-    let marked = meta.snapshot_id.rsplit_once(VERSION_MARK);
-    marked.and_then(|(_, version)| version.parse().ok()).map(ClusterVersion).unwrap_or_default()
-}
+use tokio::task::spawn_blocking;
 
 /// Why the stored state cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -69,8 +59,8 @@ struct MachineState {
 #[derive(Clone, Default)]
 pub(crate) struct AppliedState {
     pub(crate) state: State,
-    pub(crate) applied: Option<LogId<u64>>,
-    pub(crate) membership: StoredMembership<u64, openraft::BasicNode>,
+    pub(crate) applied: Option<LogId>,
+    pub(crate) membership: StoredMembership,
 }
 
 impl Machine {
@@ -80,7 +70,8 @@ impl Machine {
             None => AppliedState::default(),
             Some(snapshot_file::SnapshotParts { version, meta, body }) => {
                 let content = |source| MachineError::Content { folder: folder.to_owned(), source };
-                let meta: Meta = codec::decode(version, &meta).map_err(content)?;
+                let meta =
+                    codec::decode::<SnapshotHeader>(version, &meta).map_err(content)?.into_meta();
                 let state = codec::decode(version, &body).map_err(content)?;
                 AppliedState { state, applied: meta.last_log_id, membership: meta.last_membership }
             }
@@ -109,10 +100,13 @@ impl Machine {
         look(&self.shared.at.lock().state)
     }
 
-    #[expect(clippy::result_large_err, reason = "the error is openraft's, and ends the node")]
-    fn apply_entry(&self, entry: Entry<MetaRaft>) -> Result<CommandResult> {
+    /// Applies entries that no client waits for.
+    pub(crate) fn replay(&self, entries: impl IntoIterator<Item = Entry>) -> io::Result<()> {
+        entries.into_iter().try_for_each(|entry| self.apply_entry(entry).map(drop))
+    }
+
+    fn apply_entry(&self, entry: Entry) -> io::Result<CommandResult> {
         let id = entry.log_id;
-        let failed = |error: AnyError| StorageError::from(StorageIOError::apply(id, error));
         let mut at = self.shared.at.lock();
         at.applied = Some(id);
         let command = match entry.payload {
@@ -124,14 +118,11 @@ impl Machine {
             EntryPayload::Normal(command) => command,
         };
         let before = at.state.epoch();
-        let outcome = at
-            .state
-            .apply(id.leader_id.term, &command)
-            .map_err(|error| failed(AnyError::new(&error)))?;
+        let outcome = at.state.apply(id.leader_id.term, &command).map_err(io::Error::other)?;
         match &command {
             Command::Change { change, .. } if at.state.epoch() != before => {
                 let pushed = self.shared.hub.push(at.state.catalog.clone(), change);
-                pushed.map_err(|error| failed(AnyError::new(&error)))?;
+                pushed.map_err(io::Error::other)?;
             }
             Command::Plant { .. } => self.shared.hub.reset(at.state.catalog.clone()),
             _ => {}
@@ -139,118 +130,78 @@ impl Machine {
         Ok(outcome)
     }
 
-    async fn save(&self, meta: &Meta, body: Arc<Vec<u8>>) -> Result<()> {
-        let failed = |error: AnyError| {
-            StorageError::from(StorageIOError::write_snapshot(Some(meta.signature()), error))
-        };
-        let encoded = codec::encode(meta).map_err(|error| failed(AnyError::new(&error)))?;
-        let version = body_version(meta);
+    /// Replaces the snapshot file, and gives the snapshot back.
+    async fn save(&self, snapshot: Snapshot) -> io::Result<Snapshot> {
+        let version = snapshot.snapshot.version;
+        let header = SnapshotHeader::new(snapshot.meta.clone(), version);
+        let header = codec::encode(&header).map_err(io::Error::other)?;
         let folder = self.shared.folder.clone();
-        let write = move || snapshot_file::write(&folder, version, &encoded.bytes, &body);
-        match tokio::task::spawn_blocking(write).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(failed(AnyError::new(&error))),
-            Err(error) => Err(failed(AnyError::new(&error))),
-        }
+        let _file = self.shared.file.lock().await;
+        let write = move || {
+            snapshot_file::write(&folder, version, &header.bytes, &snapshot.snapshot.bytes)
+                .map(|()| snapshot)
+        };
+        spawn_blocking(write).await?.map_err(io::Error::other)
     }
 }
 
 impl RaftSnapshotBuilder<MetaRaft> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<MetaRaft>> {
-        let at = self.shared.at.lock().clone();
-        let index = at.applied.map_or(0, |applied| applied.index);
-        let term = at.applied.map_or(0, |applied| applied.leader_id.term);
-        let failed =
-            |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
-        let encode = move || codec::encode(&at.state);
-        let Encoded { version, bytes } = match tokio::task::spawn_blocking(encode).await {
-            Ok(Ok(encoded)) => encoded,
-            Ok(Err(error)) => return Err(failed(AnyError::new(&error))),
-            Err(error) => return Err(failed(AnyError::new(&error))),
-        };
-        let meta = Meta {
-            last_log_id: at.applied,
-            last_membership: at.membership,
-            snapshot_id: format!("{term}-{index}{VERSION_MARK}{version}"),
-        };
-        let body = Arc::new(bytes);
-        let file = self.shared.file.lock().await;
-        self.save(&meta, body.clone()).await?;
-        drop(file);
-        let body = Arc::unwrap_or_clone(body);
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(body)) })
+    type SnapshotData = Encoded;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let AppliedState { state, applied, membership } = self.shared.at.lock().clone();
+        let body = spawn_blocking(move || codec::encode(&state)).await?;
+        let meta = SnapshotMeta { last_log_id: applied, last_membership: membership };
+        self.save(Snapshot { meta, snapshot: body.map_err(io::Error::other)? }).await
     }
 }
 
 impl RaftStateMachine<MetaRaft> for Machine {
+    type SnapshotData = Encoded;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, openraft::BasicNode>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let at = self.shared.at.lock();
         Ok((at.applied, at.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResult>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<MetaRaft>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<MetaRaft>>> + Unpin + Send,
     {
-        let mut outcomes = Vec::new();
-        for entry in entries {
-            outcomes.push(self.apply_entry(entry)?);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let result = self.apply_entry(entry)?;
+            if let Some(responder) = responder {
+                responder.send(result);
+            }
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &Meta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<()> {
-        let body = Arc::new(snapshot.into_inner());
-        let state = codec::decode::<State>(body_version(meta), &body).map_err(|error| {
-            StorageError::from(StorageIOError::read_snapshot(
-                Some(meta.signature()),
-                AnyError::new(&error),
-            ))
-        })?;
-        let file = self.shared.file.lock().await;
-        self.save(meta, body).await?;
-        drop(file);
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, body: Encoded) -> io::Result<()> {
+        let state: State = codec::decode(body.version, &body.bytes).map_err(io::Error::other)?;
+        let meta = self.save(Snapshot { meta: meta.clone(), snapshot: body }).await?.meta;
         let mut at = self.shared.at.lock();
         self.shared.hub.reset(state.catalog.clone());
-        *at = AppliedState {
-            state,
-            applied: meta.last_log_id,
-            membership: meta.last_membership.clone(),
-        };
+        *at = AppliedState { state, applied: meta.last_log_id, membership: meta.last_membership };
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<MetaRaft>>> {
-        let failed =
-            |error: AnyError| StorageError::from(StorageIOError::read_snapshot(None, error));
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         let file = self.shared.file.lock().await;
         let folder = self.shared.folder.clone();
-        let read = tokio::task::spawn_blocking(move || snapshot_file::read(&folder)).await;
+        let read = spawn_blocking(move || snapshot_file::read(&folder)).await?;
         drop(file);
-        let stored = read
-            .map_err(|error| failed(AnyError::new(&error)))?
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        let Some(snapshot_file::SnapshotParts { version, meta, body }) = stored else {
+        let Some(snapshot_file::SnapshotParts { version, meta, body }) =
+            read.map_err(io::Error::other)?
+        else {
             return Ok(None);
         };
-        let meta = codec::decode(version, &meta).map_err(|error| failed(AnyError::new(&error)))?;
-        Ok(Some(Snapshot { meta, snapshot: Box::new(Cursor::new(body)) }))
+        let header: SnapshotHeader = codec::decode(version, &meta).map_err(io::Error::other)?;
+        Ok(Some(Snapshot { meta: header.into_meta(), snapshot: Encoded { version, bytes: body } }))
     }
 }

@@ -2,13 +2,14 @@
 //! changes in one step, and all non-voters are removed.
 
 use crate::{
-    command::MetaRaft,
+    raft_types::{MetaRaft, Raft},
     service::{RAFT_LIMIT, not_leader},
 };
 use openraft::{
-    BasicNode, ChangeMembers, Raft,
-    error::{ClientWriteError, RaftError},
+    BasicNode, ChangeMembers,
+    errors::{ClientWriteError, RaftError},
     raft::ClientWriteResponse,
+    rt::WatchReceiver,
 };
 use shardline_meta_client::rpc::Response;
 use std::{collections::BTreeSet, future::Future};
@@ -19,13 +20,13 @@ const ADDRESS_BYTES_MAX: usize = 255;
 const NODES_MAX: usize = 9;
 
 type WriteResult =
-    Result<ClientWriteResponse<MetaRaft>, RaftError<u64, ClientWriteError<u64, BasicNode>>>;
+    Result<ClientWriteResponse<MetaRaft>, RaftError<MetaRaft, ClientWriteError<MetaRaft>>>;
 
 /// Adds a node as a learner. Does nothing if it is already a member.
-pub(crate) async fn add(raft: &Raft<MetaRaft>, id: u64, address: String) -> Response {
+pub(crate) async fn add(raft: &Raft, id: u64, address: String) -> Response {
     let known: Vec<(u64, String)> = {
         let metrics = raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.membership().nodes();
         nodes.map(|(id, node)| (*id, node.addr.clone())).collect()
     };
@@ -49,14 +50,14 @@ pub(crate) async fn add(raft: &Raft<MetaRaft>, id: u64, address: String) -> Resp
 }
 
 /// Sets the voters and removes all other nodes.
-pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Response {
+pub(crate) async fn set_voters(raft: &Raft, ids: BTreeSet<u64>) -> Response {
     if ![1, 3, 5].contains(&ids.len()) {
         let reason = format!("the number of voting nodes must be 1, 3 or 5, not {}", ids.len());
         return Response::Refused { reason };
     }
     let behind = {
         let metrics = raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
         let applied = metrics.last_applied.map(|applied| applied.index);
         let has = |id: &u64| {
@@ -76,10 +77,10 @@ pub(crate) async fn set_voters(raft: &Raft<MetaRaft>, ids: BTreeSet<u64>) -> Res
 }
 
 /// Removes learners that were never promoted, such as unreachable ones.
-async fn remove_followers(raft: &Raft<MetaRaft>, voters: &BTreeSet<u64>) -> Response {
+async fn remove_followers(raft: &Raft, voters: &BTreeSet<u64>) -> Response {
     let left: BTreeSet<u64> = {
         let metrics = raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.membership().nodes();
         nodes.map(|(id, _)| *id).filter(|id| !voters.contains(id)).collect()
     };

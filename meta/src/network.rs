@@ -1,69 +1,31 @@
 //! Raft RPCs between nodes, one request at a time per connection. A connection is never reused
 //! unless its response was read completely.
 
-use crate::{command::MetaRaft, peer_pool::PeerPool};
+use crate::{
+    peer_pool::PeerPool,
+    raft_messages::{
+        AppendResponse, Failure, Fatal, RaftRequest, RaftResponse, SnapshotChunk, SnapshotError,
+        SnapshotResponse, VoteRequest,
+    },
+    raft_types::{MetaRaft, Raft, Snapshot, Vote},
+    snapshot_transfer::{self, SnapshotReceiver},
+};
 use openraft::{
-    BasicNode, RaftNetwork, RaftNetworkFactory,
-    error::{
-        InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError, RemoteError,
-        Unreachable,
-    },
-    network::{Backoff, RPCOption},
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest,
-        InstallSnapshotResponse, VoteRequest, VoteResponse,
-    },
+    BasicNode, RaftNetworkFactory,
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, RaftNetworkV2},
+    raft::{self, AppendEntriesRequest, AppendResult, VoteResponse},
 };
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use shardline_meta_client::{
     codec::{Encoded, Message},
     frame::{self, FrameError},
-    generation::Generation,
     transport::{Frames, TransportError},
 };
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 /// Delay before retrying an unreachable node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-
-/// A Raft request to another node.
-#[derive(Serialize, Deserialize)]
-#[serde(rename = "Question")]
-pub(crate) enum RaftRequest {
-    Append(AppendEntriesRequest<MetaRaft>),
-    Vote(VoteRequest<u64>),
-    Snapshot(InstallSnapshotRequest<MetaRaft>),
-}
-
-impl RaftRequest {
-    /// Whether it replicates anything but Raft's own entries.
-    pub(crate) fn has_commands(&self) -> bool {
-        let Self::Append(rpc) = self else { return false };
-        rpc.entries.iter().any(|it| matches!(it.payload, openraft::EntryPayload::Normal(_)))
-    }
-
-    /// Returns the generation of its sender.
-    pub(crate) fn generation(&self) -> Generation {
-        let vote = match self {
-            Self::Append(request) => request.vote,
-            Self::Vote(request) => request.vote,
-            Self::Snapshot(request) => request.vote,
-        };
-        Generation::of(vote.leader_id.term)
-    }
-}
-
-/// The response to the [`RaftRequest`] variant of the same name.
-#[derive(Serialize, Deserialize)]
-#[serde(rename = "Answer")]
-pub(crate) enum RaftResponse {
-    Append(Result<AppendEntriesResponse<u64>, RaftError<u64>>),
-    Vote(Result<VoteResponse<u64>, RaftError<u64>>),
-    Snapshot(Result<InstallSnapshotResponse<u64>, RaftError<u64, InstallSnapshotError>>),
-}
-
-shardline_meta_client::message!(RaftRequest, RaftResponse);
 
 /// Encodes a request that must fit a frame.
 fn encode(question: &RaftRequest) -> Result<Encoded, FrameError> {
@@ -114,15 +76,19 @@ enum RaftCallError {
     Closed { address: String },
     #[error("{address} did not respond within {limit_ms} ms")]
     Timeout { address: String, limit_ms: u64 },
-    #[error("{address} sent a response of the wrong type")]
+    #[error("{address} sent a response that does not match the request")]
     Mismatch { address: String },
+    #[error("{address} rejected the request: {reason}")]
+    Rejected { address: String, reason: String },
 }
 
 impl RaftCallError {
-    fn into_rpc<E: std::error::Error>(self) -> RPCError<u64, BasicNode, E> {
+    fn into_rpc(self) -> RPCError<MetaRaft> {
         match self {
             // Raft backs off before retrying an unreachable node.
-            Self::Connect(_) | Self::Exchange { source: FrameError::PeerTooOld { .. }, .. } => {
+            Self::Connect(_)
+            | Self::Rejected { .. }
+            | Self::Exchange { source: FrameError::PeerTooOld { .. }, .. } => {
                 Unreachable::new(&self).into()
             }
             Self::Exchange { .. }
@@ -135,11 +101,7 @@ impl RaftCallError {
 
 impl Peer {
     async fn ask(&self, encoded: &Encoded, limit: Duration) -> Result<RaftResponse, RaftCallError> {
-        let asked =
-            tokio::time::timeout(limit, self.exchange(encoded)).await.unwrap_or_else(|_| {
-                let limit_ms = limit.as_millis() as u64;
-                Err(RaftCallError::Timeout { address: self.address.clone(), limit_ms })
-            });
+        let asked = self.exchange(encoded, limit).await;
         let (node, mut silent) = (self.target, self.silent.lock());
         match &asked {
             Err(error) if silent.insert(node) => {
@@ -152,97 +114,172 @@ impl Peer {
         asked
     }
 
-    async fn exchange(&self, encoded: &Encoded) -> Result<RaftResponse, RaftCallError> {
-        // An idle connection may be stale. Raft requests are safe to retry.
-        if let Some(frames) = self.pool.take(&self.address)
-            && let Ok(answer) = self.exchange_on(frames, encoded).await
-        {
-            return Ok(answer);
+    /// `limit` does not include connecting, which takes several round trips: at a distant site, a
+    /// heartbeat would never get a connection.
+    async fn exchange(
+        &self,
+        encoded: &Encoded,
+        limit: Duration,
+    ) -> Result<RaftResponse, RaftCallError> {
+        if let Some(frames) = self.pool.take(&self.address) {
+            match self.exchange_on(frames, encoded, limit).await {
+                // An idle connection may be stale. Raft requests are safe to retry.
+                Err(RaftCallError::Exchange { .. } | RaftCallError::Closed { .. }) => {}
+                result => return result,
+            }
         }
-        self.exchange_on(self.pool.connect(&self.address).await?, encoded).await
+        self.exchange_on(self.pool.connect(&self.address).await?, encoded, limit).await
     }
 
     async fn exchange_on(
         &self,
         mut frames: Frames,
         encoded: &Encoded,
+        limit: Duration,
     ) -> Result<RaftResponse, RaftCallError> {
         let address = || self.address.clone();
-        let failed = |source| RaftCallError::Exchange { address: address(), source };
-        frames.send_encoded(encoded).await.map_err(failed)?;
-        let answer = frames.receive::<RaftResponse>().await.map_err(failed)?;
-        let answer = answer.ok_or_else(|| RaftCallError::Closed { address: address() })?;
+        let exchange = async {
+            frames.send_encoded(encoded).await?;
+            frames.receive::<RaftResponse>().await
+        };
+        let limit_ms = limit.as_millis() as u64;
+        let answer = tokio::time::timeout(limit, exchange)
+            .await
+            .map_err(|_| RaftCallError::Timeout { address: address(), limit_ms })?
+            .map_err(|source| RaftCallError::Exchange { address: address(), source })?
+            .ok_or_else(|| RaftCallError::Closed { address: address() })?;
         self.pool.put(&self.address, frames);
         Ok(answer)
     }
 
-    fn mismatch<E: std::error::Error>(&self) -> RPCError<u64, BasicNode, E> {
+    async fn call(
+        &self,
+        request: RaftRequest,
+        option: &RPCOption,
+    ) -> Result<RaftResponse, RPCError<MetaRaft>> {
+        let encoded = encode(&request).map_err(|error| NetworkError::new(&error))?;
+        drop(request);
+        self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)
+    }
+
+    fn mismatch(&self) -> RPCError<MetaRaft> {
         RaftCallError::Mismatch { address: self.address.clone() }.into_rpc()
     }
 
-    fn remote<E: std::error::Error>(&self, error: E) -> RPCError<u64, BasicNode, E> {
-        RPCError::RemoteError(RemoteError::new(self.target, error))
+    fn rejected(&self, failure: Failure<impl Debug>) -> RPCError<MetaRaft> {
+        let (address, reason) = (self.address.clone(), format!("{failure:?}"));
+        RaftCallError::Rejected { address, reason }.into_rpc()
+    }
+
+    /// Sends a snapshot, and returns the node's vote. Raft repeats a failed transfer from its start.
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: Snapshot,
+        option: RPCOption,
+    ) -> Result<Vote, RPCError<MetaRaft>> {
+        for chunk in snapshot_transfer::split(vote, snapshot) {
+            let response = self.call(RaftRequest::Snapshot(chunk), &option).await?;
+            let RaftResponse::Snapshot(response) = response else { return Err(self.mismatch()) };
+            let theirs = response.map_err(|failure| self.rejected(failure))?.vote;
+            if theirs > vote {
+                return Ok(theirs);
+            }
+        }
+        Ok(vote)
     }
 }
 
-impl RaftNetwork<MetaRaft> for Peer {
+impl RaftNetworkV2<MetaRaft> for Peer {
+    type SnapshotData = Encoded;
+
+    /// The log store limits the entries of one request to what fits a frame.
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<MetaRaft>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let entries = rpc.entries.len() as u64;
-        let encoded = match encode(&RaftRequest::Append(rpc)) {
-            Ok(encoded) => encoded,
-            Err(FrameError::TooLong { .. }) if entries > 1 => {
-                return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
-            }
-            Err(error) => return Err(NetworkError::new(&error).into()),
-        };
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
-            RaftResponse::Append(answer) => answer.map_err(|error| self.remote(error)),
-            RaftResponse::Vote(_) | RaftResponse::Snapshot(_) => Err(self.mismatch()),
-        }
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        rpc: InstallSnapshotRequest<MetaRaft>,
-        option: RPCOption,
-    ) -> Result<
-        InstallSnapshotResponse<u64>,
-        RPCError<u64, BasicNode, RaftError<u64, InstallSnapshotError>>,
-    > {
-        let encoded =
-            encode(&RaftRequest::Snapshot(rpc)).map_err(|error| NetworkError::new(&error))?;
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
-            RaftResponse::Snapshot(answer) => answer.map_err(|error| self.remote(error)),
-            RaftResponse::Append(_) | RaftResponse::Vote(_) => Err(self.mismatch()),
-        }
+    ) -> Result<AppendResult<MetaRaft>, RPCError<MetaRaft>> {
+        let (previous, last) = (rpc.prev_log_id, rpc.last_log_id());
+        let response = self.call(RaftRequest::Append(rpc.into()), &option).await?;
+        let RaftResponse::Append(response) = response else { return Err(self.mismatch()) };
+        let response = response.map_err(|failure| self.rejected(failure))?;
+        response.result(previous, last).ok_or_else(|| self.mismatch())
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<u64>,
+        rpc: raft::VoteRequest<MetaRaft>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RPCError<u64, BasicNode, RaftError<u64>>> {
-        let encoded = encode(&RaftRequest::Vote(rpc)).map_err(|error| NetworkError::new(&error))?;
-        match self.ask(&encoded, option.hard_ttl()).await.map_err(RaftCallError::into_rpc)? {
-            RaftResponse::Vote(answer) => answer.map_err(|error| self.remote(error)),
-            RaftResponse::Append(_) | RaftResponse::Snapshot(_) => Err(self.mismatch()),
+    ) -> Result<VoteResponse<MetaRaft>, RPCError<MetaRaft>> {
+        let request = VoteRequest { vote: rpc.vote, last_log_id: rpc.last_log_id };
+        let response = self.call(RaftRequest::Vote(request), &option).await?;
+        let RaftResponse::Vote(response) = response else { return Err(self.mismatch()) };
+        response.map_err(|failure| self.rejected(failure))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        option: RPCOption,
+    ) -> Result<raft::SnapshotResponse<MetaRaft>, StreamingError<MetaRaft>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot, option) => Ok(raft::SnapshotResponse::new(sent?)),
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_INTERVAL))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_INTERVAL)))
     }
 }
 
 /// Handles a Raft request from another node.
-pub(crate) async fn answer(raft: &openraft::Raft<MetaRaft>, question: RaftRequest) -> RaftResponse {
-    match question {
-        RaftRequest::Append(rpc) => RaftResponse::Append(raft.append_entries(rpc).await),
-        RaftRequest::Vote(rpc) => RaftResponse::Vote(raft.vote(rpc).await),
-        RaftRequest::Snapshot(rpc) => RaftResponse::Snapshot(raft.install_snapshot(rpc).await),
+pub(crate) async fn answer(
+    raft: &Raft,
+    receiver: &Mutex<SnapshotReceiver>,
+    request: RaftRequest,
+) -> RaftResponse {
+    match request {
+        RaftRequest::Append(request) => {
+            let rpc = AppendEntriesRequest::from(request);
+            let last = rpc.last_log_id();
+            let result = raft.append_entries(rpc).await.map_err(stopped);
+            RaftResponse::Append(result.map(|result| AppendResponse::of(result, last)))
+        }
+        RaftRequest::Vote(VoteRequest { vote, last_log_id }) => {
+            let result = raft.vote(raft::VoteRequest::new(vote, last_log_id)).await;
+            RaftResponse::Vote(result.map_err(stopped))
+        }
+        RaftRequest::Snapshot(chunk) => {
+            let result = receive_chunk(raft, receiver, chunk).await;
+            RaftResponse::Snapshot(result.map(|vote| SnapshotResponse { vote }))
+        }
     }
+}
+
+/// Stores a chunk, installs the snapshot after its last one, and returns this node's vote.
+async fn receive_chunk(
+    raft: &Raft,
+    receiver: &Mutex<SnapshotReceiver>,
+    chunk: SnapshotChunk,
+) -> Result<Vote, Failure<SnapshotError>> {
+    let leader = chunk.vote;
+    let own = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+    if own > leader {
+        return Ok(own);
+    }
+    let received = receiver.lock().receive(chunk);
+    match received.map_err(|it| Failure::Rejected(SnapshotError::SnapshotMismatch(it)))? {
+        None => Ok(own),
+        Some(snapshot) => {
+            Ok(raft.install_full_snapshot(leader, snapshot).await.map_err(stopped)?.vote)
+        }
+    }
+}
+
+/// Reports a fatal error to the sender. Its cause is in this node's log.
+fn stopped<E>(_: impl std::error::Error) -> Failure<E> {
+    Failure::Fatal(Fatal::Stopped)
 }

@@ -2,7 +2,6 @@
 
 use crate::{
     bootstrap::{self, CatchUpMarker},
-    command::MetaRaft,
     config::{Config, ConfigError},
     lease_board::LeaseBoard,
     lease_driver,
@@ -10,13 +9,14 @@ use crate::{
     machine::{Machine, MachineError},
     network::Network,
     peer_pool::PeerPool,
+    raft_types::{Raft, Vote},
     retirement,
     server::Server,
     service::{Context, SNAPSHOTS_AT_ONCE},
     timeline::TimelineState,
 };
 use futures_util::future::BoxFuture;
-use openraft::{Raft, storage::RaftLogStorage};
+use openraft::{RaftLogReader, rt::WatchReceiver, storage::RaftLogStorage};
 use parking_lot::Mutex;
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::TlsError;
@@ -185,17 +185,15 @@ impl Config {
             .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         // A leader must not resume its term. Its disk may be an image that lacks entries of that
         // term, and followers would take its new entries for those.
-        if let Some(own) =
-            vote.filter(|it| it.committed && it.leader_id.voted_for() == Some(self.node_id))
-        {
-            let resigned = log.save_vote(&openraft::Vote { committed: false, ..own }).await;
+        if let Some(own) = vote.filter(|it| it.committed && it.leader_id.node_id == self.node_id) {
+            let resigned = log.save_vote(&Vote { committed: false, ..own }).await;
             resigned.map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         }
         let memory = CatchUpMarker::open(&self.data_dir);
         let mut settings = self.timing.raft();
         settings.enable_elect = !memory.is_lost();
         let settings = Arc::new(settings);
-        let raft = Raft::<MetaRaft>::new(self.node_id, settings, network, log, machine.clone())
+        let raft = Raft::new(self.node_id, settings, network, log, machine.clone())
             .await
             .map_err(|error| BuildError::Raft { reason: error.to_string() })?;
         let lease_ttl = Duration::from_millis(self.timing.lease_ttl_ms);
@@ -208,6 +206,7 @@ impl Config {
             lease_ttl,
             quorum_silence: Duration::from_millis(self.timing.election_timeout_max_ms * 2),
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
+            snapshot_receiver: Mutex::default(),
             memory,
             first_term: vote.map_or(0, |vote| vote.leader_id.term),
             silent,
@@ -285,7 +284,7 @@ impl MetaNode {
 }
 
 /// Waits for a fatal Raft error and returns its description.
-async fn fatal_reason(raft: &Raft<MetaRaft>) -> String {
+async fn fatal_reason(raft: &Raft) -> String {
     let mut metrics = raft.metrics();
     loop {
         if let Err(fatal) = &metrics.borrow_and_update().running_state {

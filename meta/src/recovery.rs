@@ -5,14 +5,14 @@ use crate::{
     bootstrap,
     log_store::{self, LogStore, OpenError},
     machine::{self, Machine, MachineError},
+    raft_types::{StoredMembership, Vote, log_id},
     retirement,
     snapshot_file::{self, SnapshotFileError},
     state::State,
 };
 use futures_util::future::BoxFuture;
 use openraft::{
-    BasicNode, CommittedLeaderId, LogId, Membership, RaftLogReader, RaftSnapshotBuilder,
-    StoredMembership, Vote,
+    BasicNode, Membership, RaftLogReader, RaftSnapshotBuilder,
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use shardline_base::{chain, unix_s};
@@ -133,9 +133,9 @@ async fn replay(mut log: LogStore, mut machine: Machine) -> Result<Survivor, Cau
     }
     let last_committed = log.read_committed().await?;
     let rest = entries.split_off(entries.partition_point(|it| Some(it.log_id) <= last_committed));
-    machine.apply(entries).await?;
+    machine.replay(entries)?;
     let committed = machine.with_state(|state| Catalog::clone(&state.catalog));
-    machine.apply(rest).await?;
+    machine.replay(rest)?;
     let latest = machine.with_state(|state| Metadata {
         catalog: Catalog::clone(&state.catalog),
         sequences: state.sequences.clone(),
@@ -192,10 +192,10 @@ async fn write_node(
     members: &BTreeMap<u64, String>,
 ) -> Result<(), Cause> {
     let first = Generation::of(metadata.catalog.epoch.0).first();
-    let position = LogId::new(CommittedLeaderId::new(first, 0), first);
+    let position = log_id(first, 0, first);
     let nodes: BTreeMap<_, _> =
         members.iter().map(|(id, address)| (*id, BasicNode::new(address))).collect();
-    let voters = Membership::new(vec![members.keys().copied().collect()], nodes);
+    let voters = Membership::new(vec![members.keys().copied().collect()], nodes)?;
     let mut state = State::default();
     state.plant(&Arc::new(metadata.catalog.clone()), &metadata.incarnations);
     state.sequences.clone_from(&metadata.sequences);

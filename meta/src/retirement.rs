@@ -4,6 +4,7 @@
 //! member that ignores it for its status.
 
 use crate::{bootstrap::fetch_status, service::Context};
+use openraft::rt::WatchReceiver;
 use shardline_meta_client::generation::Generation;
 use std::{fs::File, io, path::Path, time::Duration};
 
@@ -21,7 +22,7 @@ pub(crate) fn mark(folder: &Path) -> io::Result<()> {
 impl Context {
     /// Returns this node's generation; `None` while it is empty, and may join any.
     pub(crate) fn generation(&self) -> Option<Generation> {
-        let term = self.raft.metrics().borrow().current_term.max(self.first_term);
+        let term = self.raft.metrics().borrow_watched().current_term.max(self.first_term);
         (term > 0).then(|| Generation::of(term))
     }
 
@@ -30,7 +31,7 @@ impl Context {
         loop {
             tokio::time::sleep(PAUSE).await;
             let Some(own) = self.generation() else { continue };
-            let members = self.raft.metrics().borrow().membership_config.clone();
+            let members = self.raft.metrics().borrow_watched().membership_config.clone();
             let silent = self.silent.lock().clone();
             for node in silent.iter().filter_map(|id| members.membership().get_node(id)) {
                 let status = fetch_status(&node.addr, self.connector.as_ref()).await;

@@ -1,6 +1,6 @@
 //! The node's single listener: accepts client and Raft connections and serves each until it closes.
 
-use crate::{network, service::Context};
+use crate::{network, raft_messages::RaftRequest, service::Context};
 use shardline_base::{Policy, Shutdown, Tasks};
 use shardline_meta_client::{
     codec::Message,
@@ -108,7 +108,7 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
         if outdated_peer(&frames, context).is_some() {
             return Ok(());
         }
-        if matches!(question, network::RaftRequest::Vote(_)) && context.memory.is_lost() {
+        if matches!(question, RaftRequest::Vote(_)) && context.memory.is_lost() {
             return Ok(());
         }
         // A response would give a replaced node the term with which it could overwrite this one.
@@ -119,7 +119,7 @@ async fn serve_node(mut frames: Frames, context: &Context) -> Result<(), FrameEr
         if question.has_commands() {
             context.timeline.note_leader();
         }
-        let answer = network::answer(&context.raft, question).await;
+        let answer = network::answer(&context.raft, &context.snapshot_receiver, question).await;
         write(&mut frames, &answer).await?;
     }
     Ok(())

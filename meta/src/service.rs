@@ -3,15 +3,18 @@
 
 use crate::{
     bootstrap::CatchUpMarker,
-    command::{Command, CommandResult, MetaRaft},
+    command::{Command, CommandResult},
     lease_board::{LeaseBoard, RenewalReport},
     machine::Machine,
     members,
+    raft_types::{MetaRaft, Raft},
+    snapshot_transfer::SnapshotReceiver,
     timeline::TimelineState,
 };
 use openraft::{
-    BasicNode, Raft,
-    error::{CheckIsLeaderError, ClientWriteError, ForwardToLeader, RaftError},
+    ReadPolicy,
+    errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError},
+    rt::WatchReceiver,
 };
 use parking_lot::Mutex;
 use shardline_meta_client::{
@@ -42,13 +45,14 @@ pub(crate) const SNAPSHOTS_AT_ONCE: usize = 2;
 pub(crate) struct Context {
     pub(crate) timeline: TimelineState,
     pub(crate) node_id: u64,
-    pub(crate) raft: Raft<MetaRaft>,
+    pub(crate) raft: Raft,
     pub(crate) machine: Machine,
     pub(crate) board: Mutex<LeaseBoard>,
     pub(crate) lease_ttl: Duration,
     /// A leader stops serving watchers after this long without a quorum acknowledgement.
     pub(crate) quorum_silence: Duration,
     pub(crate) snapshots: Semaphore,
+    pub(crate) snapshot_receiver: Mutex<SnapshotReceiver>,
     pub(crate) memory: CatchUpMarker,
     /// The Raft term that was stored at startup.
     pub(crate) first_term: u64,
@@ -193,7 +197,7 @@ impl Context {
         if let Err(response) = self.confirm_leadership().await {
             return response;
         }
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.raft.metrics().borrow_watched().current_term;
         // Read the state under the board's lock: a revocation is marked on the board before it can
         // change the state.
         let mut board = self.board.lock();
@@ -210,9 +214,11 @@ impl Context {
     /// Linearizable read barrier: waits until a majority confirms this node's leadership and all
     /// previously acknowledged entries are applied. The error is the response to send.
     pub(crate) async fn confirm_leadership(&self) -> Result<(), Response> {
-        match tokio::time::timeout(RAFT_LIMIT, self.raft.ensure_linearizable()).await {
+        match tokio::time::timeout(RAFT_LIMIT, self.raft.ensure_linearizable(ReadPolicy::ReadIndex))
+            .await
+        {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)))) => {
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(not_leader(forward))
             }
             Ok(Err(error)) => Err(Response::Unavailable { reason: error.to_string() }),
@@ -223,6 +229,6 @@ impl Context {
     }
 }
 
-pub(crate) fn not_leader(forward: ForwardToLeader<u64, BasicNode>) -> Response {
+pub(crate) fn not_leader(forward: ForwardToLeader<MetaRaft>) -> Response {
     Response::NotLeader { leader: forward.leader_node.map(|node| node.addr) }
 }

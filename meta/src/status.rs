@@ -1,7 +1,7 @@
 //! Builds this node's view of the service status.
 
 use crate::service::Context;
-use openraft::ServerState;
+use openraft::{ServerState, rt::WatchReceiver};
 use shardline_meta_client::{ClusterStatus, IncarnationStatus, LeaseStatus, NodeRole, NodeStatus};
 use shardline_model::id::Epoch;
 use std::{collections::BTreeSet, time::Instant};
@@ -10,7 +10,7 @@ impl Context {
     /// Returns this node's view; only the leader's includes replication progress and renewals.
     /// `confirmed` means that a majority has just confirmed its leadership.
     pub(crate) fn status(&self, confirmed: bool) -> ClusterStatus {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         let nodes = membership.nodes().map(|(&id, node)| {

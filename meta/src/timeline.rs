@@ -1,6 +1,7 @@
 //! Writes the leader's own catalog changes, which [`shardline_meta_client::timeline`] defines.
 
 use crate::{command::Command, service::Context};
+use openraft::rt::WatchReceiver;
 use shardline_meta_client::{
     rpc::{RequestId, Response},
     timeline,
@@ -41,7 +42,7 @@ impl TimelineState {
 impl Context {
     /// Makes sure that this node's term has a timeline. The error is the response to send.
     pub(crate) async fn begin_timeline(&self) -> Result<(), Response> {
-        let (state, term) = (&self.timeline, self.raft.metrics().borrow().current_term);
+        let (state, term) = (&self.timeline, self.raft.metrics().borrow_watched().current_term);
         let has_begun = || state.term.load(Ordering::Acquire) >= term.max(1);
         if has_begun() {
             return Ok(());

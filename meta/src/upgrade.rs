@@ -5,6 +5,7 @@
 //! connections, so it gets no lease and no log entry.
 
 use crate::{command::Command, service::Context};
+use openraft::rt::WatchReceiver;
 use shardline_meta_client::{
     codec::Message,
     rpc::Response,
@@ -59,7 +60,7 @@ impl Context {
 
     /// Describes each other member, voter or learner, that is too old or cannot be reached.
     async fn outdated_nodes(&self, target: ClusterVersion) -> Vec<String> {
-        let membership = self.raft.metrics().borrow().membership_config.clone();
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.node_id);
         let probes = others.map(|(id, node)| async move {
             let name = format!("metadata node {id} ({})", node.addr);
@@ -74,7 +75,7 @@ impl Context {
 
     /// Returns each proxy that holds a lease, with the version of its last renewal in this term.
     fn proxy_versions(&self) -> Vec<(String, Option<ClusterVersion>)> {
-        let term = self.raft.metrics().borrow().current_term;
+        let term = self.raft.metrics().borrow_watched().current_term;
         let mut board = self.board.lock();
         board.lead(term);
         self.machine.with_state(|state| {

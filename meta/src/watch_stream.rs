@@ -3,7 +3,7 @@
 
 use crate::{service::Context, watch_feed::WatchUpdate};
 use futures_util::TryFutureExt;
-use openraft::ServerState;
+use openraft::{Instant, ServerState, rt::WatchReceiver};
 use shardline_meta_client::{
     codec::{Encoded, Message},
     frame::{FrameError, SNAPSHOT_BYTES_MAX, SNAPSHOT_PART_BYTES},
@@ -87,17 +87,15 @@ impl Context {
     /// Whether this node is the leader and a majority has acknowledged it recently.
     fn leads(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let alone = metrics.membership_config.membership().voter_ids().count() == 1;
-        let heard = metrics
-            .millis_since_quorum_ack
-            .is_none_or(|silence_ms| u128::from(silence_ms) < self.quorum_silence.as_millis());
+        let heard = metrics.last_quorum_acked.is_none_or(|at| at.elapsed() < self.quorum_silence);
         metrics.running_state.is_ok() && metrics.state == ServerState::Leader && (alone || heard)
     }
 
     fn leader_address(&self) -> Option<String> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let leader = metrics.current_leader.filter(|leader| *leader != self.node_id)?;
         metrics.membership_config.membership().get_node(&leader).map(|node| node.addr.clone())
     }

@@ -87,7 +87,7 @@ impl BinlogMarkers {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         let next = |last: u64| Some(now.max(last + 1));
-        match self.last.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next) {
+        match self.last.try_update(Ordering::Relaxed, Ordering::Relaxed, next) {
             Ok(last) | Err(last) => now.max(last + 1),
         }
     }

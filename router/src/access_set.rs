@@ -33,9 +33,9 @@ use std::{collections::BTreeSet, sync::Arc};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessSet {
     /// The distinct databases of their tables.
-    pub databases: SmallVec<[Arc<str>; 1]>,
+    pub databases: SmallVec<Arc<str>, 1>,
     /// The tables that it may write, not just lock: a distributed transaction may compensate them.
-    pub tables: SmallVec<[Arc<TableName>; 1]>,
+    pub tables: SmallVec<Arc<TableName>, 1>,
     /// The rows, with one entry per key space.
     pub rows: Vec<AccessedRows>,
     /// The rows that a write reads through joins, subqueries and functions, while there is a guard.
@@ -371,7 +371,7 @@ impl SelectedRows {
     fn keys(&self, values: &Values<'_>, catalog: &Catalog) -> Keys {
         let Some(pins) = &self.pins else { return Keys::Unpinned };
         let Some(keys) = pins.listed(values) else { return Keys::Unpinned };
-        let scopes: SmallVec<[LockScope; 1]> = match &self.scope {
+        let scopes: SmallVec<LockScope, 1> = match &self.scope {
             LockScope::Row((table, primary)) => match primary.listed(values) {
                 Some(rows) if may_lock_rows(rows.len() * keys.len(), catalog) => {
                     let texts = rows.iter().map(|row| canonical_text(row, &primary.key_types));
@@ -485,7 +485,7 @@ fn has_other_unique_keys(table: &Table) -> bool {
 }
 
 /// Returns the primary key's column types, if all can be compared as the server compares them.
-fn primary_key_types(table: &Table) -> Option<SmallVec<[KeyType; 1]>> {
+fn primary_key_types(table: &Table) -> Option<SmallVec<KeyType, 1>> {
     let key = primary_key(table).filter(|_| table.has_exact_primary_key())?;
     let key_type = |name: &String| KeyType::of_column(table.column(name)?).ok();
     key.columns.iter().map(key_type).collect()

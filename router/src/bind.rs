@@ -60,7 +60,7 @@ impl TableInstance {
     /// Returns the real table name, ignoring any alias.
     pub(crate) fn table_name(&self, pieces: &Pieces<'_>) -> Option<String> {
         let known = self.table.as_ref().map(|table| &table.name);
-        let known = known.or(Some(&self.name).filter(|_| !self.aliased)).cloned();
+        let known = known.or((!self.aliased).then_some(&self.name)).cloned();
         known.or_else(|| Some(pieces.identifier(self.pieces.end.checked_sub(1)?)?.into_owned()))
     }
 
@@ -235,9 +235,9 @@ struct Binder<'a> {
     database: Option<&'a str>,
     facts: BoundStatement,
     /// Scopes that names are looked up in, innermost last.
-    stack: SmallVec<[Option<usize>; 4]>,
+    stack: SmallVec<Option<usize>, 4>,
     /// For each enclosing derived table, its first inner scope.
-    firsts: SmallVec<[usize; 4]>,
+    firsts: SmallVec<usize, 4>,
     cte_names: BTreeSet<String>,
     /// Pieces at which a bound table's name starts.
     bound_names: BTreeSet<usize>,
@@ -304,7 +304,7 @@ impl Binder<'_> {
                         let filters = clause.kind == OnKind::Inner;
                         conjuncts.filter(&self.facts, self.pieces, scope, expr, filters);
                     }
-                    JoinConstraint::Using(columns) => {
+                    JoinConstraint::Using(columns) | JoinConstraint::UsingAlias(columns, _) => {
                         conjuncts.using(&self.facts, &clause.left, &clause.right, columns);
                     }
                     JoinConstraint::Natural | JoinConstraint::None => {}
@@ -318,7 +318,7 @@ impl Binder<'_> {
             JoinConstraint::On(expr) => {
                 conjuncts.outer(&self.facts, self.pieces, scope, expr, &preserved, &supplied);
             }
-            JoinConstraint::Using(columns) => {
+            JoinConstraint::Using(columns) | JoinConstraint::UsingAlias(columns, _) => {
                 conjuncts.using(&self.facts, &preserved, &supplied, columns);
             }
             JoinConstraint::Natural | JoinConstraint::None => {}

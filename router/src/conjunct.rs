@@ -8,7 +8,7 @@ use crate::{
     parse::{Pieces, piece_of},
 };
 use smallvec::SmallVec;
-use sqlparser::ast::{BinaryOperator, Expr, ObjectName, UnaryOperator};
+use sqlparser::ast::{BinaryOperator, Expr, InTarget, ObjectName, UnaryOperator};
 use std::ops::Range;
 
 /// Maximum number of values in an IN list, or in ORed equalities, used for routing.
@@ -245,11 +245,11 @@ pub(crate) fn or_terms(condition: &Expr) -> Terms<'_> {
 }
 
 /// The flattened operands of one operator.
-pub(crate) type Terms<'e> = SmallVec<[&'e Expr; 4]>;
+pub(crate) type Terms<'e> = SmallVec<&'e Expr, 4>;
 
 fn flatten<'e>(condition: &'e Expr, operator: &BinaryOperator) -> Terms<'e> {
     let mut terms = Terms::new();
-    let mut open = Terms::from_slice(&[condition]);
+    let mut open = Terms::from([condition]);
     while let Some(expr) = open.pop() {
         match expr {
             Expr::BinaryOp { left, op, right } if op == operator => {
@@ -329,7 +329,7 @@ impl PredicateReader<'_> {
     }
 
     /// Returns a term's key predicates: at most one, except for a row constructor.
-    fn predicates(&self, term: &Expr) -> SmallVec<[(KeySlot, Predicate); 1]> {
+    fn predicates(&self, term: &Expr) -> SmallVec<(KeySlot, Predicate), 1> {
         if let Expr::BinaryOp { left, op: BinaryOperator::Eq, right } = term
             && let (Expr::Tuple(left), Expr::Tuple(right)) = (bare(left), bare(right))
             && left.len() == right.len()
@@ -351,7 +351,9 @@ impl PredicateReader<'_> {
     fn predicate(&self, term: &Expr) -> Option<(KeySlot, Predicate)> {
         match term {
             Expr::BinaryOp { left, op, right } => self.binary(term, left, op, right),
-            Expr::InList { expr, list, negated: false } if list.len() <= VALUES_MAX => {
+            Expr::In { expr, target: InTarget::List(list), negated: false, .. }
+                if list.len() <= VALUES_MAX =>
+            {
                 let values = list.iter().map(|value| self.value(value)).collect::<Option<_>>()?;
                 Some((self.key(expr)?, Predicate::In(values)))
             }

@@ -185,12 +185,12 @@ fn returning_first(pieces: &Pieces<'_>, tokens: &mut [TokenWithSpan]) {
 /// `a LEFT JOIN (b, c)`.
 struct JoinLists {
     /// Whether commas are joins, for the statement and for each open parenthesis.
-    open: SmallVec<[bool; 16]>,
+    open: SmallVec<bool, 16>,
 }
 
 impl JoinLists {
     fn new(pieces: &Pieces<'_>) -> Self {
-        Self { open: SmallVec::from_slice(&[pieces.is_word(0, "UPDATE")]) }
+        Self { open: SmallVec::from(&[pieces.is_word(0, "UPDATE")]) }
     }
 
     fn joins(&mut self, pieces: &Pieces<'_>, index: usize) -> bool {

@@ -50,7 +50,7 @@ impl<'a> Pieces<'a> {
             parameters: 0,
             marks: WordFlags::default(),
         };
-        let (mut index, mut open) = (0, SmallVec::<[usize; 16]>::new());
+        let (mut index, mut open) = (0, SmallVec::<usize, 16>::new());
         while index < tokens.len() {
             let length = literal_length(tokens, index);
             let first = tokens[index];

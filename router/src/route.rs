@@ -101,9 +101,9 @@ impl ShardSet {
 /// The predicates on the columns of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyPredicates {
-    pub(crate) key_types: SmallVec<[KeyType; 1]>,
+    pub(crate) key_types: SmallVec<KeyType, 1>,
     /// The predicates on each column.
-    pub(crate) keys: SmallVec<[Vec<Predicate>; 1]>,
+    pub(crate) keys: SmallVec<Vec<Predicate>, 1>,
 }
 
 /// Routing information for one sharded table instance.
@@ -143,7 +143,7 @@ impl TableRoute {
         if key_types.len() != keys.len() {
             return None;
         }
-        let mut key: SmallVec<[KeyPart; 2]> = SmallVec::new();
+        let mut key: SmallVec<KeyPart, 2> = SmallVec::new();
         for (predicates, key_type) in keys.iter().zip(key_types) {
             let [Predicate::In(list)] = predicates.as_slice() else { return None };
             let [value] = list.as_slice() else { return None };
@@ -309,7 +309,7 @@ impl Route {
     /// Adds a table without any key predicate.
     pub(crate) fn add_whole(&mut self, table: &Table) {
         self.add(table, |_| {
-            let key_types: SmallVec<_> = table.key_types().unwrap_or_default().into();
+            let key_types: SmallVec<_, _> = table.key_types().unwrap_or_default().into();
             KeyPredicates { keys: key_types.iter().map(|_| Vec::new()).collect(), key_types }
         });
     }

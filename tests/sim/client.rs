@@ -218,7 +218,7 @@ impl Proxy {
             }
             return None;
         }
-        let branches: SmallVec<_> = by_shard[1..].iter().map(|(shard, _)| *shard).collect();
+        let branches: SmallVec<_, _> = by_shard[1..].iter().map(|(shard, _)| *shard).collect();
         Some(Open { connections, anchor: by_shard[0].0, branches, locks })
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct Proxy {
 pub(crate) struct Open {
     pub connections: BTreeMap<ShardId, Rc<Connection>>,
     pub anchor: ShardId,
-    pub branches: SmallVec<[ShardId; 4]>,
+    pub branches: SmallVec<ShardId, 4>,
     pub locks: BTreeMap<ShardId, LockSet>,
 }
 

@@ -1,5 +1,7 @@
 //! A `shardline up` directory that a real released build has used, opened by this build.
 
+mod raft;
+
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use shardline_model::version::ClusterVersion;

@@ -18,8 +18,8 @@ use tokio::process::Child;
 /// targets of its package, so cargo has just rebuilt it.
 pub fn shardline() -> Result<PathBuf> {
     let this = std::env::current_exe().context("finding this test's own path")?;
-    let folders = this.ancestors().skip(1).take(2);
-    for folder in folders {
+    // A test is in `target/PROFILE/build/PACKAGE/HASH/out`, and the benchmarks in `target/PROFILE`.
+    for folder in this.ancestors().skip(1).take(5) {
         let binary = folder.join("shardline");
         if binary.is_file() {
             return Ok(binary);

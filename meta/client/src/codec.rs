@@ -32,7 +32,7 @@ pub enum CodecError {
     Mismarked(VersionRequired),
     /// The bytes are not a value of the expected type.
     #[error("cannot decode or encode metadata")]
-    Malformed(#[from] postcard::Error),
+    Malformed(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// Bytes are left after the value.
     #[error("{bytes} bytes follow the encoded metadata")]
     Trailing {
@@ -78,8 +78,9 @@ message!(Request, Response, WatchEvent, Catalog, Change);
 pub fn encode<T: Serialize>(value: &T) -> Result<Encoded, CodecError> {
     let mut version = ClusterVersion::FIRST;
     loop {
-        match in_version(version, || postcard::to_stdvec(value)) {
-            Ok(bytes) => return Ok(Encoded { version, bytes: bytes? }),
+        match in_version(version, || postcard::to_vec(value)) {
+            Ok(Ok(bytes)) => return Ok(Encoded { version, bytes }),
+            Ok(Err(error)) => return Err(CodecError::Malformed(error.into())),
             // Always a later version, so the loop ends.
             Err(VersionRequired(required)) => version = required,
         }
@@ -90,7 +91,7 @@ pub fn encode<T: Serialize>(value: &T) -> Result<Encoded, CodecError> {
 pub fn decode<T: DeserializeOwned>(version: ClusterVersion, bytes: &[u8]) -> Result<T, CodecError> {
     NewerFormat::check("the metadata", version.0, ClusterVersion::CURRENT.0)?;
     let decoded = in_version(version, || postcard::take_from_bytes(bytes));
-    match decoded.map_err(CodecError::Mismarked)?? {
+    match decoded.map_err(CodecError::Mismarked)?.map_err(|it| CodecError::Malformed(it.into()))? {
         (value, []) => Ok(value),
         (_, rest) => Err(CodecError::Trailing { bytes: rest.len() }),
     }

@@ -205,7 +205,7 @@ struct TypeText<'a> {
     /// The type name, such as `bigint` or `varchar`.
     name: &'a str,
     /// The parenthesized arguments; empty if they are not numbers.
-    numbers: SmallVec<[u32; 2]>,
+    numbers: SmallVec<u32, 2>,
     /// Trailing attributes, such as `unsigned zerofill`.
     attributes: &'a str,
 }

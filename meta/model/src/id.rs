@@ -21,34 +21,42 @@ macro_rules! number_id {
 number_id!(
     /// Identifies a shard: a replica group that stores part of the data. Displayed as `s1`. The
     /// catalog assigns ids from 1 and never reuses them.
-    ShardId(u32), "s"
+    ShardId(u32),
+    "s"
 );
 number_id!(
     /// Identifies a table. Stable across renames.
-    TableId(u64), "t"
+    TableId(u64),
+    "t"
 );
 number_id!(
     /// A colocation group: tables that share one placement.
-    GroupId(u64), "g"
+    GroupId(u64),
+    "g"
 );
 number_id!(
     /// A proxy process that holds a lease. It also prefixes connection ids.
-    ProxyId(u32), "p"
+    ProxyId(u32),
+    "p"
 );
 number_id!(
     /// One lifetime of a proxy, from the grant of a lease to its end. The metadata service assigns
     /// numbers from 1 and never reuses them.
-    Incarnation(u64), "i"
+    Incarnation(u64),
+    "i"
 );
 number_id!(
     /// Identifies a long-running job. The catalog assigns ids from 1 and never reuses them.
-    JobId(u64), "j"
+    JobId(u64),
+    "j"
 );
 number_id!(
     /// Identifies a move, reshard or schema change. Never reused.
-    MoveId(u64), "m"
+    MoveId(u64),
+    "m"
 );
 number_id!(
     /// The version of the catalog. Every change increments it.
-    Epoch(u64), "e"
+    Epoch(u64),
+    "e"
 );

@@ -208,7 +208,7 @@ pub enum KeyPart {
 }
 
 /// A complete shard key: one part per key column, in declared order.
-pub type Key = smallvec::SmallVec<[KeyPart; 2]>;
+pub type Key = smallvec::SmallVec<KeyPart, 2>;
 
 impl KeyType {
     /// Compares two canonical values in the column's sort order, including padding.

@@ -7,7 +7,7 @@ use crate::{
     machine::Machine,
     node::NodeError,
 };
-use redb::{Database, StorageBackend, backends::FileBackend};
+use redb::{BackendError, Database, StorageBackend, backends::FileBackend};
 use shardline_base::Shutdown;
 use shardline_meta_client::{ClientConfig, MetaClient, ProposeError};
 use shardline_model::change::Change;
@@ -40,25 +40,25 @@ impl Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.check()?;
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.check()?;
         self.file.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.check()?;
         self.file.write(offset, data)
     }
@@ -66,7 +66,7 @@ impl StorageBackend for Disk {
 
 fn log_on_disk(path: &Path, full: Arc<AtomicBool>) -> LogStore {
     let file = File::options().read(true).write(true).create_new(true).open(path).unwrap();
-    let disk = Disk { file: FileBackend::new(file).unwrap(), full };
+    let disk = Disk { file: FileBackend::new(file), full };
     LogStore::over(Database::builder().create_with_backend(disk).unwrap()).unwrap()
 }
 

@@ -2,16 +2,17 @@
 //! build wrote reads with the same content and is written again byte for byte.
 
 use crate::{
-    command::MetaRaft,
+    log_entry::LogEntry,
     log_store::LogStore,
     machine::Machine,
-    network::{RaftRequest, RaftResponse},
+    raft_messages::{RaftRequest, RaftResponse, SnapshotHeader},
+    raft_types::Vote,
     snapshot_file,
     state::State,
 };
 use bytes::BytesMut;
 use openraft::{
-    BasicNode, Entry, RaftLogReader, RaftSnapshotBuilder, SnapshotMeta, Vote,
+    RaftLogReader, RaftSnapshotBuilder,
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,7 @@ use shardline_model::{
 };
 use std::{collections::BTreeSet, fs, path::Path, sync::Arc};
 
-type Stored = (Entry<MetaRaft>, Vote<u64>, SnapshotMeta<u64, BasicNode>, State);
+type Stored = (LogEntry, Vote, SnapshotHeader, State);
 type Sent = (Request, Response, WatchEvent, RaftRequest, RaftResponse);
 
 #[test]
@@ -45,7 +46,7 @@ fn no_metadata_type_changes_without_a_new_cluster_version() {
 
 #[test]
 fn golden_files_of_later_cluster_versions_read_and_write_alike() {
-    type Golden = (Vec<Entry<MetaRaft>>, Vec<State>);
+    type Golden = (Vec<LogEntry>, Vec<State>);
     // JSON cannot show the keys of `table_locks`.
     let walker = || {
         Walker::binary(&[
@@ -56,7 +57,7 @@ fn golden_files_of_later_cluster_versions_read_and_write_alike() {
         ])
     };
     for version in (ClusterVersion::FIRST.0 + 1..=ClusterVersion::CURRENT.0).map(ClusterVersion) {
-        let encode = |value: &Golden| in_version(version, || postcard::to_stdvec(value));
+        let encode = |value: &Golden| in_version(version, || postcard::to_vec(value));
         let stored = fixture::golden(&format!("metadata-{}.bin", version.0), || {
             let mut samples = Golden::default();
             let _ = in_version(version, || samples = (walker().samples(), walker().samples()));
@@ -126,18 +127,20 @@ async fn the_released_snapshot_reads_and_writes_alike() {
     let (path, released) =
         (directory.path().join("snapshot"), fixture::bytes("e6da92f/metadata/snapshot.gz"));
     fs::write(&path, &released).expect("written");
-    let body = snapshot_file::read(directory.path()).expect("read").expect("present").body;
+    let file = snapshot_file::read(directory.path()).expect("read").expect("present");
+    let header: SnapshotHeader = codec::decode(file.version, &file.meta).expect("decoded");
     let mut machine = Machine::open(directory.path()).expect("opened");
     let meta = machine.get_current_snapshot().await.expect("read").expect("present").meta;
+    assert_eq!(meta, header.clone().into_meta());
     let mut state = machine.with_state(State::clone);
     let phases = state.catalog.jobs.values().map(|job| format!("{:?}", job.state.phase));
     assert_eq!(phases.collect::<BTreeSet<_>>().len(), 13);
     let locks = Vec::from_iter(std::mem::take(&mut Arc::make_mut(&mut state.catalog).table_locks));
     let recorded = fixture::json_lines("e6da92f/metadata/snapshot.jsonl.gz").remove(0);
-    fixture::assert_contains(&(meta, state, locks), &recorded);
+    fixture::assert_contains(&(header, state, locks), &recorded);
 
     // Until the upgrade is finalized, the released build can read the next snapshot too.
-    assert_eq!(*machine.build_snapshot().await.expect("built").snapshot.get_ref(), body);
+    assert_eq!(machine.build_snapshot().await.expect("built").snapshot.bytes, file.body);
     assert_eq!(fs::read(&path).expect("read")[..8], released[..8]);
 }
 
@@ -161,8 +164,8 @@ fn the_released_snapshot_loads_after_a_field_is_added() {
 async fn the_log_of_a_released_cluster_replays_to_its_catalog() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut log = open_log(directory.path(), "e6da92f/up/log.redb.gz");
-    let mut machine = Machine::open(directory.path()).expect("opened");
-    machine.apply(log.try_get_log_entries(..).await.expect("read")).await.expect("applied");
+    let machine = Machine::open(directory.path()).expect("opened");
+    machine.replay(log.try_get_log_entries(..).await.expect("read")).expect("applied");
     let catalog = machine.with_state(|state| state.catalog.clone());
     assert_eq!((catalog.version, catalog.shards.len()), (ClusterVersion::FIRST, 3));
     assert_eq!(Vec::from_iter(catalog.users.keys()), ["report", "root"]);

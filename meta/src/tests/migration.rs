@@ -2,14 +2,13 @@
 
 use super::format::assert_released_content;
 use crate::{
-    command::{Command, MetaRaft},
+    command::Command,
     log_store::{LogStore, OpenError},
+    raft_types::{Entry, log_id},
 };
-use openraft::{
-    CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, storage::RaftLogStorageExt,
-};
+use openraft::{EntryPayload, RaftLogReader, storage::RaftLogStorageExt};
 use parking_lot::Mutex;
-use redb::{Database, ReadableDatabase, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, ReadableDatabase, StorageBackend, TableDefinition};
 use shardline_formats::fixture;
 use shardline_meta_client::rpc::RequestId;
 use shardline_model::{
@@ -61,45 +60,46 @@ impl File {
         opens
     }
 
-    fn change(&self, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+    fn change(&self, change: impl FnOnce(&mut Vec<u8>)) -> Result<(), BackendError> {
         let mut content = self.0.lock();
-        content.writes_left = content.writes_left.checked_sub(1).ok_or(io::ErrorKind::Other)?;
+        content.writes_left =
+            content.writes_left.checked_sub(1).ok_or_else(|| io::Error::other("killed"))?;
         change(&mut content.bytes);
         Ok(())
     }
 }
 
 impl StorageBackend for File {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.0.lock().bytes.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         out.copy_from_slice(&self.0.lock().bytes[offset as usize..][..out.len()]);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.change(|bytes| bytes.resize(len as usize, 0))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.change(|_| ())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.change(|bytes| bytes[offset as usize..][..data.len()].copy_from_slice(data))
     }
 }
 
-fn entry(index: u64, change: Change) -> Entry<MetaRaft> {
+fn entry(index: u64, change: Change) -> Entry {
     let request = RequestId { client: 1, number: index };
     let command = Command::Change { request, base: Epoch(0), change: Arc::new(change) };
-    let log_id = LogId::new(CommittedLeaderId::new(3, 2), index);
+    let log_id = log_id(3, 2, index);
     Entry { log_id, payload: EntryPayload::Normal(command) }
 }
 
-fn finalize(index: u64) -> Entry<MetaRaft> {
+fn finalize(index: u64) -> Entry {
     entry(index, Change::FinalizeUpgrade(Requires, ClusterVersion::CURRENT))
 }
 

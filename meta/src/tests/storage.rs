@@ -2,15 +2,15 @@
 //! contents survive a restart.
 
 use crate::{
-    command::{Command, MetaRaft},
+    command::Command,
     log_store::LogStore,
     machine::Machine,
+    raft_types::{Entry, MetaRaft, Vote, log_id},
 };
 use openraft::{
-    CommittedLeaderId, Entry, EntryPayload, LogId, RaftLogReader, RaftSnapshotBuilder,
-    StorageError, Vote,
+    EntryPayload, RaftLogReader, RaftSnapshotBuilder, StorageError,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
-    testing::{StoreBuilder, Suite},
+    testing::log::{StoreBuilder, Suite},
 };
 use shardline_meta_client::rpc::RequestId;
 use shardline_model::{change::Change, id::Epoch};
@@ -20,7 +20,7 @@ use tempfile::TempDir;
 struct Builder;
 
 impl StoreBuilder<MetaRaft, LogStore, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<u64>> {
+    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<MetaRaft>> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (log, machine) = open(&folder);
         Ok((folder, log, machine))
@@ -32,9 +32,9 @@ fn open(folder: &TempDir) -> (LogStore, Machine) {
     (log, Machine::open(folder.path()).expect("a state machine"))
 }
 
-fn entry(index: u64, name: &str) -> Entry<MetaRaft> {
+fn entry(index: u64, name: &str) -> Entry {
     Entry {
-        log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+        log_id: log_id(1, 1, index),
         payload: EntryPayload::Normal(Command::Change {
             request: RequestId { client: 1, number: index },
             base: Epoch(0),
@@ -43,9 +43,9 @@ fn entry(index: u64, name: &str) -> Entry<MetaRaft> {
     }
 }
 
-#[test]
-fn the_storage_suite_of_raft_passes() {
-    Suite::test_all(Builder).unwrap();
+#[tokio::test]
+async fn the_storage_suite_of_raft_passes() {
+    Suite::test_all(Builder).await.unwrap();
 }
 
 #[tokio::test]
@@ -57,9 +57,9 @@ async fn log_vote_and_snapshot_survive_a_restart() {
         let (mut log, mut machine) = open(&folder);
         log.save_vote(&vote).await.unwrap();
         log.blocking_append(entries.clone()).await.unwrap();
-        machine.apply(entries[..3].to_vec()).await.unwrap();
+        machine.replay(entries[..3].to_vec()).unwrap();
         machine.build_snapshot().await.unwrap();
-        machine.apply(entries[3..].to_vec()).await.unwrap();
+        machine.replay(entries[3..].to_vec()).unwrap();
         log.purge(entries[1].log_id).await.unwrap();
     }
     let (mut log, mut machine) = open(&folder);
@@ -70,7 +70,7 @@ async fn log_vote_and_snapshot_survive_a_restart() {
     assert_eq!(log.try_get_log_entries(..).await.unwrap(), entries[2..]);
     assert_eq!(machine.applied_state().await.unwrap().0, Some(entries[2].log_id));
     assert_eq!(machine.with_state(|state| state.catalog.cluster.clone()), "n2");
-    machine.apply(entries[3..].to_vec()).await.unwrap();
+    machine.replay(entries[3..].to_vec()).unwrap();
     assert_eq!(machine.with_state(|state| state.catalog.cluster.clone()), "n4");
     assert_eq!(machine.with_state(|state| state.epoch()), Epoch(5));
 }

@@ -158,8 +158,8 @@ impl PoolSet {
         };
         let all = self.readers.all.load();
         let answers = |one: &&Arc<ReadReplica>| one.pool.home() == shard && one.pool.is_available();
-        let there: SmallVec<[&Arc<ReadReplica>; 4]> = all.values().filter(answers).collect();
-        let near: SmallVec<[&Arc<ReadReplica>; 4]> =
+        let there: SmallVec<&Arc<ReadReplica>, 4> = all.values().filter(answers).collect();
+        let near: SmallVec<&Arc<ReadReplica>, 4> =
             there.iter().copied().filter(|one| is_near(&one.address)).collect();
         let among = match from {
             ReadFrom::Primary => return None,

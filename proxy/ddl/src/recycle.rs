@@ -135,8 +135,7 @@ pub fn restore(
     name: &str,
 ) -> Result<SchemaChangeSpec, SqlError> {
     let database = &entry.table.database;
-    let own =
-        Some(entry.attachments.clone()).filter(|_| name == entry.table.name).unwrap_or_default();
+    let own = if name == entry.table.name { entry.attachments.clone() } else { Default::default() };
     let names = |table: &Table| {
         let triggers = table.triggers().iter().map(|it| ("trigger", it.name.clone()));
         let keys = table.foreign_keys().iter().map(|it| ("foreign key", it.name.clone()));

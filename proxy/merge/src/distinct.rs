@@ -17,7 +17,7 @@ pub(crate) const ENTRY_BYTES: usize = 128;
 
 /// A byte encoding that is equal exactly when the values compare equal. One number or a short
 /// string is stored inline.
-pub(crate) type Identity = SmallVec<[u8; 24]>;
+pub(crate) type Identity = SmallVec<u8, 24>;
 
 /// The rows that DISTINCT has seen.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ fn insert(
     if seen.contains(identity) {
         return Ok(false);
     }
-    let key = Identity::from_slice(identity);
+    let key = Identity::from(identity);
     budget.keep_row(ENTRY_BYTES + if key.spilled() { identity.len() } else { 0 })?;
     seen.insert(key);
     Ok(true)

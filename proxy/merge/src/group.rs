@@ -74,7 +74,7 @@ impl Groups {
                 let states_bytes = self.aggregates.len() * size_of::<Accumulator>();
                 let kept = self.scratch.len() + ENTRY_BYTES + row.memory() + states_bytes;
                 budget.keep_row(kept + SORTED_BYTES)?;
-                self.places.insert(Identity::from_slice(&self.scratch), self.groups.len());
+                self.places.insert(Identity::from(&self.scratch[..]), self.groups.len());
                 let states = self.aggregates.iter().map(Aggregate::start).collect();
                 self.groups.push(Box::new(Group { row: row.clone().detached(), states }));
                 self.groups.len() - 1

@@ -32,7 +32,7 @@ pub(crate) enum KeyPart {
 }
 
 /// The values of a row that are compared, in order.
-pub(crate) type Key = SmallVec<[KeyPart; 2]>;
+pub(crate) type Key = SmallVec<KeyPart, 2>;
 
 impl Comparison {
     pub(crate) fn of_column(layout: &Layout, column: &SortColumn) -> Result<Self, MergeError> {

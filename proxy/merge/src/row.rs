@@ -25,7 +25,7 @@ pub(crate) struct Field {
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     payload: Bytes,
-    fields: SmallVec<[Field; 12]>,
+    fields: SmallVec<Field, 12>,
 }
 
 impl Row {
@@ -114,7 +114,7 @@ fn bitmap_length(columns: usize) -> usize {
     (columns + NULL_BITS_OFFSET).div_ceil(8)
 }
 
-fn text_fields(payload: &Bytes, layout: &Layout) -> Result<SmallVec<[Field; 12]>, MergeError> {
+fn text_fields(payload: &Bytes, layout: &Layout) -> Result<SmallVec<Field, 12>, MergeError> {
     let mut reader = Reader::new(payload);
     let mut fields = SmallVec::with_capacity(layout.columns.len());
     for _ in &layout.columns {
@@ -128,7 +128,7 @@ fn text_fields(payload: &Bytes, layout: &Layout) -> Result<SmallVec<[Field; 12]>
     if reader.is_empty() { Ok(fields) } else { Err(MergeError::Row) }
 }
 
-fn binary_fields(payload: &Bytes, layout: &Layout) -> Result<SmallVec<[Field; 12]>, MergeError> {
+fn binary_fields(payload: &Bytes, layout: &Layout) -> Result<SmallVec<Field, 12>, MergeError> {
     let mut reader = Reader::new(payload);
     let lead = reader.u8("lead").map_err(|_| MergeError::Row)?;
     let nulls = reader.bytes(bitmap_length(layout.columns.len()), "nulls");

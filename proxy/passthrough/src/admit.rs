@@ -338,7 +338,7 @@ fn database_of<'n>(need: &'n PrivilegeRequirement, session: SessionFacts<'_>) ->
         | PrivilegeRequirement::AnyOnTable { name }
         | PrivilegeRequirement::Columns { name, .. }
         | PrivilegeRequirement::Listing { name } => {
-            Some(name.database.as_str()).filter(|_| !(session.is_temporary)(name))
+            (!(session.is_temporary)(name)).then_some(name.database.as_str())
         }
         PrivilegeRequirement::BaseTable { name, .. } | PrivilegeRequirement::Function { name } => {
             Some(&name.database)

@@ -70,7 +70,7 @@ pub struct SessionEntry {
     pub kill: KillSwitch,
     activity: Mutex<Activity>,
     /// The transaction's shards, each with an epoch no newer than its branch there.
-    branches: Mutex<SmallVec<[(ShardId, Epoch); 4]>>,
+    branches: Mutex<SmallVec<(ShardId, Epoch), 4>>,
     /// Whether the transaction writes or locks rows, or is about to.
     writing: AtomicBool,
     /// Bit set of [`TABLES`] and [`LOCKS`].
@@ -391,7 +391,7 @@ impl SessionEntry {
     pub fn set_branches(&self, branches: &[(ShardId, Epoch)]) {
         let mut known = self.branches.lock();
         known.clear();
-        known.extend_from_slice(branches);
+        known.extend(branches);
     }
 
     /// Sets what the running statement is waiting for; empty when it waits for shards.

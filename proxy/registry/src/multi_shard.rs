@@ -131,7 +131,7 @@ mod tests {
     use crate::Kill;
     use shardline_model::id::ShardId;
     use shardline_txn_driver::open::BackendThread;
-    use smallvec::smallvec;
+    use smallvec::SmallVec;
     use std::time::Duration;
 
     fn places(shards: &[u32]) -> BackendThreads {
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(registry.multi_shard()[0].phase, Phase::Preparing(None));
         session.end_multi_shard();
         assert!(registry.multi_shard().is_empty());
-        session.multi_shard(smallvec![], Instant::now(), 1);
+        session.multi_shard(SmallVec::new(), Instant::now(), 1);
         drop(session);
         assert!(registry.multi_shard().is_empty(), "a session that is gone has no transaction");
     }

@@ -101,15 +101,15 @@ impl Executor {
 impl Executor {
     /// Returns the candidate shards for a statement that can run anywhere, best first. A session
     /// sticks to one shard, where its state is already applied.
-    pub(crate) fn any_shards(&self, catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
+    pub(crate) fn any_shards(&self, catalog: &Catalog) -> SmallVec<ShardId, 4> {
         // Joining shards and compute nodes would report non-empty tables as empty.
         let asked =
             |shard: &ShardId| !catalog.is_joining(*shard) && !catalog.is_compute_node(*shard);
         let preferred = self.transaction.preferred().filter(asked);
         if let Some(shard) = preferred {
-            return SmallVec::from_slice(&[shard]);
+            return SmallVec::from(&[shard]);
         }
-        let mut shards: SmallVec<[ShardId; 4]> =
+        let mut shards: SmallVec<ShardId, 4> =
             catalog.shards.keys().copied().filter(asked).collect();
         if !shards.is_empty() {
             let first = self.registration.id as usize % shards.len();

@@ -63,11 +63,11 @@ struct OpenTransaction {
     snapshot: Option<TxnSnapshot>,
     /// At `committed`: a point before the first snapshot was opened.
     watched: Option<WatchedRead>,
-    branches: SmallVec<[ShardId; 4]>,
+    branches: SmallVec<ShardId, 4>,
     /// The written shards, in order of first write.
-    writers: SmallVec<[ShardId; 4]>,
+    writers: SmallVec<ShardId, 4>,
     /// The shards where a snapshot may be open.
-    read: SmallVec<[ShardId; 4]>,
+    read: SmallVec<ShardId, 4>,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ struct Savepoint {
     /// How many shards had been written when it was set.
     writers: usize,
     /// The branches that get it with their next statement.
-    unsent: SmallVec<[ShardId; 4]>,
+    unsent: SmallVec<ShardId, 4>,
 }
 
 /// What a statement does to the shards it runs on.
@@ -135,12 +135,12 @@ pub(crate) struct TransactionEnd {
     /// COMMIT or ROLLBACK.
     pub verb: Verb,
     /// Branches that were only read.
-    pub readers: SmallVec<[ShardId; 4]>,
+    pub readers: SmallVec<ShardId, 4>,
     /// The written branches, in order of first write. If there is only one, the client gets its
     /// response.
-    pub writers: SmallVec<[ShardId; 4]>,
+    pub writers: SmallVec<ShardId, 4>,
     /// The branches, read or written, whose snapshot may be older than the latest commit.
-    pub stale: SmallVec<[ShardId; 4]>,
+    pub stale: SmallVec<ShardId, 4>,
 }
 
 /// The two ways to end a transaction.
@@ -204,7 +204,7 @@ impl Transaction {
     }
 
     /// The shards that take part in the open transaction.
-    pub(crate) fn branches(&self) -> SmallVec<[ShardId; 4]> {
+    pub(crate) fn branches(&self) -> SmallVec<ShardId, 4> {
         self.open.as_ref().map(|open| open.branches.clone()).unwrap_or_default()
     }
 
@@ -288,7 +288,7 @@ impl Transaction {
     }
 
     /// Returns the statements to send on the shard's connection before the next statement.
-    pub(crate) fn preamble(&self, shard: ShardId) -> SmallVec<[Vec<u8>; 2]> {
+    pub(crate) fn preamble(&self, shard: ShardId) -> SmallVec<Vec<u8>, 2> {
         let mut statements = SmallVec::new();
         let Some(open) = &self.open else {
             statements.extend(self.next.set_transaction());

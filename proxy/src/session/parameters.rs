@@ -14,7 +14,7 @@ pub(crate) fn literals<'a>(
     types: &[ParameterType],
     values: &[Parameter<'a>],
     utf8: bool,
-) -> SmallVec<[Literal<'a>; 4]> {
+) -> SmallVec<Literal<'a>, 4> {
     types.iter().zip(values).map(|(kind, value)| literal(kind.kind, *value, utf8)).collect()
 }
 

@@ -74,8 +74,8 @@ struct Worker {
 #[derive(Clone, Debug, Default)]
 pub struct StatementObservation {
     slot: Option<Slot>,
-    shards: SmallVec<[ShardId; 4]>,
-    times: SmallVec<[(ShardId, Duration); 4]>,
+    shards: SmallVec<ShardId, 4>,
+    times: SmallVec<(ShardId, Duration), 4>,
     since: Option<Instant>,
     /// The sampling state of the enclosing transaction.
     sampling: Sampling,

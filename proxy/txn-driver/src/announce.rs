@@ -70,7 +70,7 @@ impl std::fmt::Debug for Announcements {
 struct AnnouncementState {
     announcer: Announcer,
     links: BTreeMap<(Role, Link), mpsc::Sender<Message>>,
-    waiters: BTreeMap<Awaited, SmallVec<[Waker; 1]>>,
+    waiters: BTreeMap<Awaited, SmallVec<Waker, 1>>,
     writes: BTreeMap<WriteId, WriteOrigin>,
 }
 

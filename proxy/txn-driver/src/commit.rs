@@ -121,7 +121,7 @@ struct CommitDriver {
     anchor: ShardId,
     anchor_thread: u64,
     anchor_rows: Option<LockSet>,
-    branches: SmallVec<[ShardId; 4]>,
+    branches: SmallVec<ShardId, 4>,
     locks: HashMap<ShardId, LockSet>,
     checks: HashMap<ShardId, LockCheck>,
     /// The checks to run inside each shard's packet; removed once run on a control connection.
@@ -157,9 +157,9 @@ impl CommitDriver {
     fn new(distributed: Arc<Distributed>, xid: Xid, commit: CommitRequest) -> (Self, Participants) {
         let anchor = commit.anchor.connection.shard();
         let anchor_thread = u64::from(commit.anchor.connection.thread_id());
-        let branches: SmallVec<[ShardId; 4]> =
+        let branches: SmallVec<ShardId, 4> =
             commit.branches.iter().map(|branch| branch.connection.shard()).collect();
-        let readers: SmallVec<[ShardId; 4]> =
+        let readers: SmallVec<ShardId, 4> =
             commit.readers.iter().map(|reader| reader.shard()).collect();
         let (mut own, mut locks, mut checks) = (HashMap::new(), HashMap::new(), HashMap::new());
         let (mut own_checks, mut aside) = (HashMap::new(), SmallVec::new());
@@ -522,7 +522,7 @@ impl CommitDriver {
 struct OwnedNames {
     xid: Xid,
     anchor: ShardId,
-    branches: SmallVec<[ShardId; 4]>,
+    branches: SmallVec<ShardId, 4>,
 }
 
 impl OwnedNames {

@@ -15,7 +15,7 @@ pub struct BackendThread {
 }
 
 /// Backend connections of one transaction.
-pub type BackendThreads = SmallVec<[BackendThread; 2]>;
+pub type BackendThreads = SmallVec<BackendThread, 2>;
 
 /// The phase of a multi-shard transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

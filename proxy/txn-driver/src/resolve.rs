@@ -212,7 +212,7 @@ impl Recovery {
         let mut commands = resolver.step(Event::Begin);
         let mut work = JoinSet::new();
         let resolution = loop {
-            for command in commands.drain(..) {
+            for command in std::mem::take(&mut commands) {
                 if let Command::Finish(resolution) = command {
                     return self.finished(&in_doubt, resolution).await;
                 }

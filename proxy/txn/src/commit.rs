@@ -11,12 +11,12 @@ pub struct Participants {
     /// The first shard written.
     pub anchor: ShardId,
     /// The other shards written, each once, without the anchor.
-    pub branches: SmallVec<[ShardId; 4]>,
+    pub branches: SmallVec<ShardId, 4>,
     /// Shards only read from.
-    pub readers: SmallVec<[ShardId; 4]>,
+    pub readers: SmallVec<ShardId, 4>,
     /// The participants whose lock check must run on a control connection. The other written shards
     /// run the check in their own packets.
-    pub checks: SmallVec<[ShardId; 4]>,
+    pub checks: SmallVec<ShardId, 4>,
 }
 
 /// An instruction to the driver. A command that names events is answered by exactly one of them,
@@ -142,4 +142,4 @@ pub enum Event {
 }
 
 /// The commands of one step.
-pub type Commands = SmallVec<[Command; 6]>;
+pub type Commands = SmallVec<Command, 6>;

@@ -27,7 +27,7 @@ use crate::{
 };
 use lock_poll::next_lock_poll;
 use shardline_model::id::ShardId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
 /// Timeout for all branches to prepare.
@@ -106,9 +106,9 @@ pub(crate) enum Phase {
 pub struct Coordinator {
     xid: Xid,
     anchor: ShardId,
-    branches: SmallVec<[(ShardId, BranchState); 4]>,
-    readers: SmallVec<[(ShardId, ReaderState); 4]>,
-    pub(crate) checks: SmallVec<[(ShardId, CheckState); 4]>,
+    branches: SmallVec<(ShardId, BranchState), 4>,
+    readers: SmallVec<(ShardId, ReaderState), 4>,
+    pub(crate) checks: SmallVec<(ShardId, CheckState), 4>,
     phase: Phase,
     rules: Rules,
 }
@@ -163,7 +163,7 @@ impl Coordinator {
             Event::DecideLocked => self.decide_locked(now),
             Event::DecideFailed(failure) => self.decide_failed(now, failure),
             Event::Abort(answer) => self.abort_answered(now, answer),
-            Event::Killed if self.is_asking() => smallvec![Command::InsertAborted],
+            Event::Killed if self.is_asking() => Commands::from([Command::InsertAborted]),
             Event::Killed => Commands::new(),
             Event::BranchResolved(shard, settlement) => self.settled(shard, settlement),
             Event::Time => self.time(now),
@@ -177,9 +177,9 @@ impl Coordinator {
         }
         let until = now + PREPARE_TIMEOUT;
         self.phase = Phase::Preparing { until };
-        let mut commands: Commands = smallvec![Command::WakeAt(until)];
+        let mut commands = Commands::from([Command::WakeAt(until)]);
         let patience = now + LOCK_TIMEOUT;
-        let asked: SmallVec<[ShardId; 4]> = self.checks.iter().map(|(shard, _)| *shard).collect();
+        let asked: SmallVec<ShardId, 4> = self.checks.iter().map(|(shard, _)| *shard).collect();
         for (shard, state) in &mut self.branches {
             if asked.contains(shard) {
                 *state = BranchState::Locked { again: None, until: patience };
@@ -288,7 +288,7 @@ impl Coordinator {
         }
         let until = now + DECIDE_TIMEOUT;
         self.phase = Phase::Deciding { until };
-        smallvec![Command::WakeAt(until), Command::Decide]
+        Commands::from([Command::WakeAt(until), Command::Decide])
     }
 
     fn prepare_failed(&mut self, now: Instant, shard: ShardId, fate: BranchFate) -> Commands {
@@ -307,7 +307,7 @@ impl Coordinator {
             | Phase::Asking { .. }
             | Phase::Settling { .. } => {
                 self.turn(shard, BranchState::Preparing, state);
-                smallvec![Command::Rollback(shard)]
+                Commands::from([Command::Rollback(shard)])
             }
             Phase::Idle | Phase::Done => Commands::new(),
         }
@@ -319,7 +319,7 @@ impl Coordinator {
         };
         let until = until.min(now + LOCK_TIMEOUT);
         self.turn(shard, BranchState::Preparing, BranchState::Locked { again: None, until });
-        smallvec![Command::AskHolders(shard)]
+        Commands::from([Command::AskHolders(shard)])
     }
 
     fn holders_asked(&mut self, now: Instant, shard: ShardId, holders: HolderState) -> Commands {
@@ -332,7 +332,7 @@ impl Coordinator {
             HolderState::Free => {
                 // Another holder may come first; drop `until` and rely on the phase's deadline.
                 *state = BranchState::Preparing;
-                smallvec![Command::Prepare(shard)]
+                Commands::from([Command::Prepare(shard)])
             }
             HolderState::Held if now >= until => {
                 *state = BranchState::Uncommitted;
@@ -385,8 +385,7 @@ impl Coordinator {
     }
 
     fn committed(&mut self) -> Commands {
-        self.phase = Phase::Done;
-        smallvec![Command::Answer(Outcome::Committed), Command::Finish(CommitEnding::Committed)]
+        self.finish(Outcome::Committed, CommitEnding::Committed)
     }
 
     /// Handles a lock conflict in the decide packet by polling on a control connection.
@@ -397,7 +396,7 @@ impl Coordinator {
         let looking = CheckState::Looking { again: None, until: now + LOCK_TIMEOUT };
         self.checks.retain(|(shard, _)| *shard != self.anchor);
         self.checks.push((self.anchor, looking));
-        smallvec![Command::WakeAt(until), Command::Check(self.anchor)]
+        Commands::from([Command::WakeAt(until), Command::Check(self.anchor)])
     }
 
     fn decide_failed(&mut self, now: Instant, failure: DecideFailure) -> Commands {
@@ -419,7 +418,7 @@ impl Coordinator {
         }
         let until = now + UNKNOWN_AFTER;
         self.phase = Phase::Asking { until, again: None };
-        smallvec![close, Command::WakeAt(until), Command::InsertAborted]
+        Commands::from([close, Command::WakeAt(until), Command::InsertAborted])
     }
 
     fn abort_answered(&mut self, now: Instant, answer: AbortResult) -> Commands {
@@ -446,7 +445,7 @@ impl Coordinator {
                 }
                 AbortResult::Found(Decision::Committed) => self.committed(),
                 AbortResult::Forgotten => self.hand_over(Outcome::Unknown),
-                AbortResult::Waiting => smallvec![Command::KillAnchor],
+                AbortResult::Waiting => Commands::from([Command::KillAnchor]),
                 AbortResult::Unreachable => {
                     self.phase = Phase::Asking { until, again: Some(now + RETRY_PAUSE) };
                     self.wake()
@@ -469,7 +468,7 @@ impl Coordinator {
     fn settle(&mut self, now: Instant, why: AbortReason) -> Commands {
         let until = now + RESOLVE_TIMEOUT;
         self.phase = Phase::Settling { why, until };
-        let mut commands: Commands = smallvec![Command::WakeAt(until)];
+        let mut commands = Commands::from([Command::WakeAt(until)]);
         for (shard, state) in &mut self.branches {
             if *state != BranchState::Uncommitted {
                 *state = BranchState::Settling;
@@ -518,12 +517,12 @@ impl Coordinator {
             }
             Phase::Aborting { why, until, again: Some(again) } if now >= again => {
                 self.phase = Phase::Aborting { why, until, again: None };
-                smallvec![Command::WakeAt(until), Command::InsertAborted]
+                Commands::from([Command::WakeAt(until), Command::InsertAborted])
             }
             Phase::Asking { until, .. } if now >= until => self.hand_over(Outcome::Unknown),
             Phase::Asking { until, again: Some(again) } if now >= again => {
                 self.phase = Phase::Asking { until, again: None };
-                smallvec![Command::WakeAt(until), Command::InsertAborted]
+                Commands::from([Command::WakeAt(until), Command::InsertAborted])
             }
             Phase::Settling { why, until } if now >= until => self.hand_over(Outcome::Aborted(why)),
             Phase::Deciding { .. }
@@ -555,7 +554,7 @@ impl Coordinator {
 
     fn finish(&mut self, outcome: Outcome, ending: CommitEnding) -> Commands {
         self.phase = Phase::Done;
-        smallvec![Command::Answer(outcome), Command::Finish(ending)]
+        Commands::from([Command::Answer(outcome), Command::Finish(ending)])
     }
 
     pub(crate) fn turn(&mut self, shard: ShardId, from: BranchState, to: BranchState) {

@@ -42,7 +42,7 @@ pub struct CommittedTxn {
     /// The shard that has its `gtx` row.
     pub anchor: ShardId,
     /// Its branches, each with the keys that it locked.
-    pub branches: SmallVec<[(ShardId, LockSet); 2]>,
+    pub branches: SmallVec<(ShardId, LockSet), 2>,
 }
 
 /// An instruction to the driver.

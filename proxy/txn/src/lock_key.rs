@@ -14,7 +14,7 @@ use shardline_model::{
     id::{GroupId, TableId},
     lock_scope::{LockScope, ROW_LOCKS_MAX, RowHash},
 };
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -219,10 +219,10 @@ impl LockSet {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockCheck {
     /// Individual `rlock` keys, sorted: the statement's rows, keys and whole-space locks.
-    pub keys: SmallVec<[LockKey; 4]>,
+    pub keys: SmallVec<LockKey, 4>,
     /// Sorted, disjoint ranges that must have no `rlock` row: whole spaces, for a statement that
     /// does not identify its rows by key, and keys with all their rows.
-    pub ranges: SmallVec<[LockRange; 1]>,
+    pub ranges: SmallVec<LockRange, 1>,
     /// Transactions that are known to have committed, so that their lock rows are no conflict.
     pub committed: Vec<Xid>,
 }
@@ -259,13 +259,13 @@ impl LockCheck {
     /// Creates a check that conflicts with any lock, for a transaction with an unknown write set.
     pub fn everything() -> Self {
         let all = (LockKey([0; 16]), LockKey([u8::MAX; 16]));
-        Self { ranges: smallvec![all], ..Self::default() }
+        Self { ranges: SmallVec::from([all]), ..Self::default() }
     }
 
     /// Adds another statement's check.
     pub fn merge(&mut self, other: &Self) {
-        self.keys.extend_from_slice(&other.keys);
-        self.ranges.extend_from_slice(&other.ranges);
+        self.keys.extend(&other.keys);
+        self.ranges.extend(&other.ranges);
         self.normalize();
         let is_too_large =
             |check: &Self| check.keys.len() + check.ranges.len() > LOCKS_PER_BRANCH_MAX;

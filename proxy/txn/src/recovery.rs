@@ -10,7 +10,7 @@ use crate::{
     xid::Xid,
 };
 use shardline_model::id::ShardId;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// The age, on its server's clock, at which a PREPARED `branch` row is resolved. Correctness does
 /// not depend on it: a slower commit is merely aborted.
@@ -30,7 +30,7 @@ pub struct InDoubtTxn {
     /// The shard that records the decision.
     pub anchor: ShardId,
     /// All branches of the transaction.
-    pub branches: SmallVec<[ShardId; 4]>,
+    pub branches: SmallVec<ShardId, 4>,
 }
 
 /// An instruction to the driver.
@@ -80,7 +80,7 @@ pub enum Resolution {
 }
 
 /// The commands of one step.
-pub type Commands = SmallVec<[Command; 4]>;
+pub type Commands = SmallVec<Command, 4>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -95,7 +95,7 @@ enum Phase {
 pub struct Resolver {
     seen: InDoubtTxn,
     phase: Phase,
-    settled: SmallVec<[(ShardId, BranchResolution); 4]>,
+    settled: SmallVec<(ShardId, BranchResolution), 4>,
     rules: Rules,
 }
 
@@ -116,9 +116,9 @@ impl Resolver {
             (Phase::Idle, Event::Begin) => {
                 self.phase = Phase::Asking { kills: 0 };
                 if self.rules.keeps(Rule::AbsenceDecidesNothing) {
-                    smallvec![Command::InsertAborted]
+                    SmallVec::from([Command::InsertAborted])
                 } else {
-                    smallvec![Command::ReadDecision]
+                    SmallVec::from([Command::ReadDecision])
                 }
             }
             (Phase::Asking { kills }, Event::Abort(answer)) => self.answered(kills, answer),
@@ -129,7 +129,7 @@ impl Resolver {
                 }
                 None => self.finish(Resolution::Later),
             },
-            (Phase::Asking { .. }, Event::Killed) => smallvec![Command::InsertAborted],
+            (Phase::Asking { .. }, Event::Killed) => SmallVec::from([Command::InsertAborted]),
             (Phase::Settling, Event::BranchResolved(shard, settlement)) => {
                 self.settled.push((shard, settlement));
                 self.end_when_settled()
@@ -154,7 +154,7 @@ impl Resolver {
             AbortResult::Forgotten => self.finish(Resolution::Forgotten),
             AbortResult::Waiting if kills < KILLS_MAX => {
                 self.phase = Phase::Asking { kills: kills + 1 };
-                smallvec![Command::KillAnchor]
+                SmallVec::from([Command::KillAnchor])
             }
             AbortResult::Waiting | AbortResult::Unreachable => self.finish(Resolution::Later),
         }
@@ -183,7 +183,7 @@ impl Resolver {
 
     fn finish(&mut self, resolution: Resolution) -> Commands {
         self.phase = Phase::Done;
-        smallvec![Command::Finish(resolution)]
+        SmallVec::from([Command::Finish(resolution)])
     }
 }
 
@@ -194,7 +194,7 @@ mod tests {
 
     fn resolver() -> Resolver {
         let xid = Xid { incarnation: Incarnation(1), counter: 1 };
-        let branches = smallvec![ShardId(2), ShardId(3)];
+        let branches = SmallVec::from([ShardId(2), ShardId(3)]);
         let mut resolver =
             Resolver::new(InDoubtTxn { xid, anchor: ShardId(1), branches }, Rules::default());
         assert_eq!(resolver.step(Event::Begin)[..], [Command::InsertAborted]);

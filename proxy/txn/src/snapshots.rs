@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The branch shards of a transaction.
-pub type Branches = SmallVec<[ShardId; 4]>;
+pub type Branches = SmallVec<ShardId, 4>;
 
 /// The commit protocol rows that one shard shows at one point in time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -76,7 +76,7 @@ impl<'a> BulkExecute<'a> {
     pub fn next_row(
         &mut self,
         types: &[ParameterType],
-    ) -> Result<Option<SmallVec<[BulkParameter<'a>; 8]>>, DecodeError> {
+    ) -> Result<Option<SmallVec<BulkParameter<'a>, 8>>, DecodeError> {
         if self.rows.is_empty() {
             return Ok(None);
         }

@@ -59,7 +59,7 @@ pub struct ParameterType {
 }
 
 /// Types of all parameters of a statement.
-pub type ParameterTypes = SmallVec<[ParameterType; 8]>;
+pub type ParameterTypes = SmallVec<ParameterType, 8>;
 
 /// No cursor: all rows are sent.
 pub const CURSOR_NONE: u8 = 0;
@@ -76,7 +76,7 @@ pub struct Execute<'a> {
     /// The parameter types, if this packet includes them. Keep them for later executions.
     pub new_types: Option<ParameterTypes>,
     /// The values, one for each parameter.
-    pub values: SmallVec<[Parameter<'a>; 8]>,
+    pub values: SmallVec<Parameter<'a>, 8>,
 }
 
 /// A parameter's value.
@@ -140,11 +140,11 @@ pub(crate) fn decode_types(
 ) -> Result<ParameterTypes, DecodeError> {
     // Check that the bytes are present before allocating.
     let bytes = reader.bytes(parameters * 2, "parameter types")?;
-    bytes
-        .chunks_exact(2)
-        .map(|pair| {
-            let kind = ColumnType::from_byte(pair[0])?;
-            Ok(ParameterType { kind, unsigned: pair[1] & 0x80 != 0 })
+    let (pairs, _) = bytes.as_chunks();
+    pairs
+        .iter()
+        .map(|&[kind, flags]| {
+            Ok(ParameterType { kind: ColumnType::from_byte(kind)?, unsigned: flags & 0x80 != 0 })
         })
         .collect()
 }

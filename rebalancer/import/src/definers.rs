@@ -78,7 +78,7 @@ pub(crate) fn definer_of(object: &Object, server: &Server) -> Option<SourceName>
     let tokens = &dialect::tokens(object.definition.definer_clause()?.as_bytes(), "ANSI_QUOTES")?;
     let name = SourceName::take(&mut Cursor { tokens, index: 2 })?;
     let is_backend = is_backend_account(&name.user) && !name.as_account().is_substitute();
-    Some(name).filter(|_| !(is_backend && server.is_shardline()))
+    (!(is_backend && server.is_shardline())).then_some(name)
 }
 
 /// Chooses the definer that an object of the source gets in the cluster.

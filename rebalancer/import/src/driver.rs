@@ -138,7 +138,7 @@ async fn report(error: &ImportError, was_ending: bool, tracker: &mut Tracker) ->
     adopt_route(tracker).await?;
     match tracker.pending().filter(|(_, request)| was_ending || !request.ends()) {
         Some((serial, request)) => {
-            tracker.answer(serial, Some(error).filter(|_| !is_done(request, tracker))).await
+            tracker.answer(serial, (!is_done(request, tracker)).then_some(error)).await
         }
         None => {
             tracker.job.problem = Some(error.to_string());

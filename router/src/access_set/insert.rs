@@ -30,8 +30,8 @@ use std::ops::Range;
 /// The positions of the primary key values in an inserted row.
 #[derive(Debug)]
 pub(crate) struct PrimaryKeyPositions {
-    places: SmallVec<[ColumnSource; 1]>,
-    key_types: SmallVec<[KeyType; 1]>,
+    places: SmallVec<ColumnSource, 1>,
+    key_types: SmallVec<KeyType, 1>,
 }
 
 impl PrimaryKeyPositions {
@@ -45,7 +45,7 @@ impl PrimaryKeyPositions {
     ) -> Option<Self> {
         let columns = primary_key(table)?.columns.iter();
         let columns = columns.map(|name| column_index(table, name));
-        let columns = columns.collect::<Option<SmallVec<[usize; 1]>>>()?;
+        let columns = columns.collect::<Option<SmallVec<usize, 1>>>()?;
         let has_other_keys = table.sharding().is_none() && has_other_unique_keys(table);
         let follows_clock = tail.clone().any(|at| pieces.is_word(at, "DUPLICATE"))
             && columns.iter().any(|at| may_change_by_itself(&table.columns[*at]));
@@ -148,7 +148,7 @@ fn form_keys(form: &InsertForm, input: &BindInput<'_>, values: &Values<'_>) -> O
         LockScope::Key => LockScope::Key,
         LockScope::KeyAndRows => LockScope::KeyAndRows,
     };
-    let scopes: SmallVec<[LockScope; 1]> = (0..keys.len()).map(scope).collect();
+    let scopes: SmallVec<LockScope, 1> = (0..keys.len()).map(scope).collect();
     let keys = keys.iter().zip(scopes.iter().copied());
     Some(KeyOwner::of(&form.table).listed(keys, key_types, input.catalog))
 }

@@ -3,7 +3,9 @@
 
 use super::{BoundColumn, BoundStatement, column_parts};
 use crate::{parse::Pieces, walk::Walk};
-use sqlparser::ast::{Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, Visitor};
+use sqlparser::ast::{
+    Expr, GroupByExpr, InTarget, Query, Select, SelectItem, SetExpr, Statement, Visitor,
+};
 use std::ops::ControlFlow;
 
 /// Records the key equalities that IN subqueries imply.
@@ -54,7 +56,7 @@ impl Visitor for InSubqueryFinder<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if let Expr::InSubquery { expr, subquery, .. } = expr {
+        if let Expr::In { expr, target: InTarget::Subquery(subquery), .. } = expr {
             let outer = self.open.last().and_then(|scope| self.own_column(*scope, expr));
             let inner = filterable_item(subquery).and_then(|item| self.own_column(self.next, item));
             self.found.extend(inner.zip(outer));

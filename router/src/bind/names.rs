@@ -47,7 +47,7 @@ pub(crate) fn is_system_schema(name: &str) -> bool {
 pub(crate) fn column_parts<'e>(
     expr: &'e Expr,
     pieces: &Pieces<'_>,
-) -> Option<SmallVec<[&'e str; 3]>> {
+) -> Option<SmallVec<&'e str, 3>> {
     let idents: &[Ident] = match expr {
         Expr::Identifier(ident) => std::slice::from_ref(ident),
         Expr::CompoundIdentifier(idents) => idents,

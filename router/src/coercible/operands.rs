@@ -262,8 +262,7 @@ fn is_predicate(expr: &Expr) -> bool {
             | Expr::AllOp { .. }
             | Expr::AnyOp { .. }
             | Expr::Between { .. }
-            | Expr::InList { .. }
-            | Expr::InSubquery { .. }
+            | Expr::In { .. }
             | Expr::Like { .. }
             | Expr::RLike { .. }
     )

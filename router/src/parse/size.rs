@@ -46,7 +46,7 @@ impl Level {
 #[derive(Default)]
 struct Levels {
     current: Level,
-    outer: SmallVec<[Level; 4]>,
+    outer: SmallVec<Level, 4>,
 }
 
 impl Levels {

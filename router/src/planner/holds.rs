@@ -30,7 +30,7 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// The moves that a statement waits for; nearly always none.
-pub type Waits = SmallVec<[MoveId; 1]>;
+pub type Waits = SmallVec<MoveId, 1>;
 
 /// The moves that affect a statement's tables: those that hold their units (`moves`) and those that
 /// have cut over (`arrived`).
@@ -44,9 +44,9 @@ pub(crate) struct Holds {
     /// Reshards of those tables that have cut over or rolled back.
     spread_tables: Waits,
     /// Tables that the statement may reference and that some session has locked.
-    pub(crate) locked: SmallVec<[TableId; 1]>,
+    pub(crate) locked: SmallVec<TableId, 1>,
     /// The subset of `locked` that the statement may modify.
-    pub(crate) locked_written: SmallVec<[TableId; 1]>,
+    pub(crate) locked_written: SmallVec<TableId, 1>,
     /// Whether some session holds a global read lock, which blocks all writes.
     pub(crate) kept_off: bool,
     /// The latest epoch at which one of the tables was replaced by renaming.
@@ -289,11 +289,9 @@ fn insert_touches(
 }
 
 /// The shards that a plan uses.
-pub(crate) fn plan_shards(plan: &Plan) -> SmallVec<[ShardId; 4]> {
+pub(crate) fn plan_shards(plan: &Plan) -> SmallVec<ShardId, 4> {
     match plan {
-        Plan::Single(Single { target: Target::Shard(shard), .. }) => {
-            SmallVec::from_slice(&[*shard])
-        }
+        Plan::Single(Single { target: Target::Shard(shard), .. }) => SmallVec::from(&[*shard]),
         Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
         Plan::Write(write) => write.shards().into_iter().collect(),
         Plan::Compute(compute) => compute.shards().into(),

@@ -91,7 +91,7 @@ pub(crate) fn of(pieces: &Pieces<'_>) -> Option<SelectShape> {
         shape.distinct |= pieces.is_any_word(start, &["DISTINCT", "DISTINCTROW"]);
         start += 1;
     }
-    let mut clauses = SmallVec::<[_; 8]>::new();
+    let mut clauses = SmallVec::<_, 8>::new();
     let mut index = start;
     while index < pieces.len() {
         if pieces.is(index, TokenKind::LeftParen) {

@@ -4,8 +4,8 @@ use super::ValueForm;
 use shardline_model::catalog::{Catalog, Column};
 use sqlparser::ast::{
     Assignment, AssignmentTarget, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr,
-    FunctionArguments, Insert, ObjectName, OnInsert, SelectItem, SetExpr, Statement, TableFactor,
-    TableObject, UnaryOperator, Value,
+    FunctionArguments, InTarget, Insert, ObjectName, OnInsert, SelectItem, SetExpr, Statement,
+    TableFactor, TableObject, UnaryOperator, Value,
 };
 
 /// Functions whose arguments are all strings, and those whose first argument is one.
@@ -153,7 +153,7 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
         Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::BitwiseNot, expr } => {
             (vec![expr], ValueForm::Number)
         }
-        Expr::InList { expr, list, .. } if list.iter().all(is_number) => {
+        Expr::In { expr, target: InTarget::List(list), .. } if list.iter().all(is_number) => {
             (vec![expr], ValueForm::Number)
         }
         Expr::Between { expr, low, .. } if is_number(low) => (vec![expr], ValueForm::Number),

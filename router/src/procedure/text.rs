@@ -11,7 +11,7 @@ use crate::{
     walk::Walk,
 };
 use sqlparser::ast::{
-    BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, LimitClause, ObjectName,
+    BinaryOperator, Expr, FunctionArguments, GroupByExpr, Ident, InTarget, LimitClause, ObjectName,
     OrderByExpr, Query, Select, SelectItem, SetExpr, Statement, Visitor,
 };
 use std::{
@@ -468,7 +468,7 @@ impl Visitor for VariableFinder<'_> {
                 let column = self.column_name(expr);
                 self.compared.extend(place(pattern).map(|piece| (piece, column)));
             }
-            Expr::InList { expr, list, .. } => self.compare(list, expr),
+            Expr::In { expr, target: InTarget::List(list), .. } => self.compare(list, expr),
             Expr::Between { expr, low, high, .. } => self.compare([&**low, &**high], expr),
             // VALUES(column) and DEFAULT(column) refer to columns.
             Expr::Function(call)

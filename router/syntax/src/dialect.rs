@@ -185,6 +185,18 @@ impl Dialect for ServerDialect {
         true
     }
 
+    fn supports_table_partitions(&self) -> bool {
+        true
+    }
+
+    fn supports_singular_value_keyword(&self) -> bool {
+        true
+    }
+
+    fn supports_alter_column_position(&self) -> bool {
+        true
+    }
+
     fn supports_cross_join_constraint(&self) -> bool {
         true
     }

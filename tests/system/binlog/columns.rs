@@ -123,7 +123,7 @@ fn bytes(random: &mut Random, most: u64) -> Vec<u8> {
         })
         .collect();
     if random.below(3) == 0 {
-        bytes.extend([[0, 0], [b' ', b' ']][random.below(2) as usize]);
+        bytes.extend([[0, 0], *b"  "][random.below(2) as usize]);
     }
     bytes
 }

@@ -157,7 +157,7 @@ impl PointRecorder {
         let whole = point.shards.len() == catalog.shards.len();
         match failed.filter(|_| !whole) {
             Some(error) => Err(error),
-            None => Ok((Some(point).filter(|_| whole && same), catalog)),
+            None => Ok(((whole && same).then_some(point), catalog)),
         }
     }
 

@@ -1,6 +1,8 @@
 //! Backup encryption in the `age` format. Writing needs only public keys, so the host that takes
 //! backups holds no secret. Reading needs a matching secret key.
 
+#![expect(deprecated, reason = "existing backups and schedules have X25519 keys")]
+
 use age::{
     Decryptor, Encryptor, Identity, Recipient,
     secrecy::ExposeSecret,
@@ -42,7 +44,7 @@ impl Recipients {
             return Err(OperationError::usage(message));
         }
         let key = |text: &String| {
-            text.trim().parse::<x25519::Recipient>().map_err(|_| {
+            text.trim().to_ascii_lowercase().parse::<x25519::Recipient>().map_err(|_| {
                 OperationError::usage(format!("invalid public key {text:?}"))
                     .hint("use an age1... key; generate one with shardline backup key")
             })
@@ -95,7 +97,9 @@ impl Identities {
         }
         let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let keys = lines.filter(|line| !line.starts_with('#')).map(str::parse);
+        let keys = lines
+            .filter(|line| !line.starts_with('#'))
+            .map(|line| line.to_ascii_uppercase().parse());
         let keys: Vec<x25519::Identity> =
             keys.collect::<Result<_, _>>().map_err(|why: &str| wrong(why.to_owned()))?;
         if keys.is_empty() { Err(wrong("no key found".to_owned())) } else { Ok(Self(keys)) }

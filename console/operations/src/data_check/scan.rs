@@ -272,7 +272,7 @@ impl Scan<'_> {
             }
             let rows = UnsavedRows {
                 selection: RowSelection::new(&table.database, &table.name, condition),
-                table: Some(table.id).filter(|_| !matches!(self.subject, Subject::Recycled(_))),
+                table: (!matches!(self.subject, Subject::Recycled(_))).then_some(table.id),
             };
             if matches!(comparison.repair, Some(Repair::DeleteDuplicate { .. })) {
                 self.supervisor()?.save_misplaced_rows(self.shard(*shard)?, rows).await?;

@@ -180,9 +180,9 @@ proptest! {
         }
         let json = serde_json::to_string(&catalog).unwrap();
         prop_assert_eq!(&serde_json::from_str::<Catalog>(&json).unwrap(), &catalog);
-        let bytes = postcard::to_stdvec(&catalog).unwrap();
+        let bytes = postcard::to_vec(&catalog).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<Catalog>(&bytes).unwrap(), &catalog);
-        let bytes = postcard::to_stdvec(&changes).unwrap();
+        let bytes = postcard::to_vec(&changes).unwrap();
         prop_assert_eq!(postcard::from_bytes::<Vec<Change>>(&bytes).unwrap(), changes);
     }
 }

@@ -117,7 +117,7 @@ proptest! {
     fn serialisation_round_trips(placement in placement(2)) {
         let json = serde_json::to_string(&placement).unwrap();
         prop_assert_eq!(&serde_json::from_str::<Placement>(&json).unwrap(), &placement);
-        let bytes = postcard::to_stdvec(&placement).unwrap();
+        let bytes = postcard::to_vec(&placement).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<Placement>(&bytes).unwrap(), &placement);
     }
 

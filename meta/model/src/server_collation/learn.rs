@@ -11,6 +11,7 @@ use std::{
 };
 
 /// Characters that are checked in pairs with one another and with ASCII.
+#[expect(clippy::single_range_in_vec_init, reason = "a script is a list of ranges")]
 const ALPHABETS: &[&[RangeInclusive<char>]] = &[
     // Latin, with Romanian, Vietnamese and punctuation.
     &[

@@ -22,7 +22,7 @@ pub enum RestoreCommand {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restore {
     /// The commands, in order.
-    pub commands: SmallVec<[RestoreCommand; 2]>,
+    pub commands: SmallVec<RestoreCommand, 2>,
 }
 
 impl Restore {

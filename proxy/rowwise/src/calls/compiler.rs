@@ -117,7 +117,7 @@ impl<'c> Compiler<'c> {
         if self.depth > DEPTH_MAX {
             return None;
         }
-        let pipes = Some(TokenKind::PipePipe).filter(|_| !self.tokens.mode.pipes_as_concat);
+        let pipes = (!self.tokens.mode.pipes_as_concat).then_some(TokenKind::PipePipe);
         let operators = [
             ("OR", pipes, "IS NOT TRUE"),
             ("XOR", None, "IS NOT NULL"),

@@ -25,7 +25,7 @@ use std::{sync::Weak, time::Instant};
 /// Connections that the session holds between statements.
 #[derive(Default)]
 pub(crate) struct Branches {
-    held: SmallVec<[PooledConnection; 2]>,
+    held: SmallVec<PooledConnection, 2>,
     /// The pass, if any, that let one of these connections exceed the pool limit.
     pass: Weak<OverflowPermit>,
 }
@@ -195,7 +195,7 @@ impl Executor {
         &mut self,
         connection: &mut BackendConnection,
         access: Access,
-    ) -> SmallVec<[Vec<u8>; 2]> {
+    ) -> SmallVec<Vec<u8>, 2> {
         let mut preamble = self.transaction.preamble(connection.shard());
         if self.sources.has_locks() {
             self.sources.keep_locks(
@@ -215,7 +215,7 @@ impl Executor {
             preamble.push(time_zone_log::CALL.into());
         }
         if let Some(triggers) = self.triggers_on(connection).filter(|_| access.writes) {
-            preamble.extend(triggers.before_write(self.values.last_insert_id).map(Into::into));
+            preamble.extend(triggers.before_write(self.values.last_insert_id).map(Vec::from));
         }
         preamble
     }

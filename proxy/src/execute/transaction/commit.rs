@@ -64,7 +64,7 @@ impl Executor {
         let catalog = self.catalog();
         if is_guarded(&catalog, written.databases()) {
             // A statement may not have reached all the shards that its plan listed.
-            let mut checks: SmallVec<[_; 2]> = written.checked().collect();
+            let mut checks: SmallVec<_, 2> = written.checked().collect();
             checks.retain(|(shard, _)| {
                 finish.readers.contains(shard) || finish.writers.contains(shard)
             });
@@ -247,7 +247,7 @@ impl Executor {
             }
         }
         // A compute node may lose its disk unnoticed, so it must not record a decision.
-        let mut candidates = smallvec::SmallVec::<[ShardId; 8]>::from_slice(writers);
+        let mut candidates = smallvec::SmallVec::<ShardId, 8>::from(writers);
         candidates.sort_by_key(|shard| catalog.is_compute_node(*shard));
         let Some(anchor) = written.anchor(&candidates) else {
             return Err(SqlError::internal("the write set is unknown on two written shards"));

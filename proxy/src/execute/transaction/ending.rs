@@ -54,7 +54,7 @@ impl Executor {
 
     /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
     pub(super) async fn finish_plainly(&mut self, finish: &TransactionEnd) -> Result<(), Failure> {
-        let mut sent: SmallVec<[PooledConnection; 4]> = SmallVec::new();
+        let mut sent: SmallVec<PooledConnection, 4> = SmallVec::new();
         let mut outcome = Ok(());
         let commits = |shard| finish.verb == Verb::Commit && finish.writers.contains(&shard);
         for shard in finish.readers.iter().chain(&finish.writers).copied() {

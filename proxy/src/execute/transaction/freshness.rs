@@ -12,7 +12,7 @@ pub(crate) struct ReplicaFreshness {
     /// Replicas must show everything that was committed before this time.
     until: Option<Instant>,
     /// The last replica read for each shard. Reads from the same replica are monotonic.
-    pub(crate) last: SmallVec<[(ShardId, ShardId); 4]>,
+    pub(crate) last: SmallVec<(ShardId, ShardId), 4>,
     /// Whether the running read lost its replica, and is being retried on the primaries.
     pub(crate) lost_replica: bool,
 }

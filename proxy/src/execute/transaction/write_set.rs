@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, sync::Arc};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSetEntry {
     /// The databases involved.
-    pub(crate) databases: SmallVec<[Arc<str>; 1]>,
+    pub(crate) databases: SmallVec<Arc<str>, 1>,
     /// The rows involved; `None` if they were not computed.
     pub(crate) touches: Option<AccessSet>,
     /// The statement writes nothing, but locks unspecified rows.
@@ -50,8 +50,8 @@ impl WriteSetEntry {
 #[derive(Debug, Default)]
 pub(crate) struct WriteSet {
     /// The distinct databases involved.
-    databases: SmallVec<[Arc<str>; 1]>,
-    shards: SmallVec<[(ShardId, ShardWriteSet); 2]>,
+    databases: SmallVec<Arc<str>, 1>,
+    shards: SmallVec<(ShardId, ShardWriteSet), 2>,
     pub(crate) unlocked: UnlockedReads,
     replaced: BTreeMap<ShardId, ReplacedRowSet>,
     /// Whether an entry has asked for it. It then holds for all later writes of the transaction.
@@ -66,7 +66,7 @@ pub(crate) struct ShardWriteSet {
     /// The lock check to pass before committing.
     pub(crate) check: LockCheck,
     /// The written tables, which need compensation if another branch fails.
-    pub(crate) tables: SmallVec<[Arc<TableName>; 2]>,
+    pub(crate) tables: SmallVec<Arc<TableName>, 2>,
     /// Whether the write set is complete. If not, the shard can only be the anchor.
     pub(crate) whole: bool,
 }

@@ -101,7 +101,7 @@ impl Session {
         if !traits.writes && !traits.locks {
             return self.note_of_locking_read(input.catalog);
         }
-        let mut databases: SmallVec<[Arc<str>; 1]> = SmallVec::new();
+        let mut databases: SmallVec<Arc<str>, 1> = SmallVec::new();
         let effects =
             traits.writes.then(|| self.effects(template, input.sql, input.catalog)).flatten();
         let related = effects.map_or(&[][..], |effects| &effects.related);
@@ -109,7 +109,7 @@ impl Session {
             [] => template.touched_databases(),
             _ => {
                 databases.extend(template.touched_databases().iter().cloned());
-                databases.extend(related.iter().map(|table| table.database.as_str().into()));
+                databases.extend(related.iter().map(|table| Arc::from(table.database.as_str())));
                 &databases
             }
         };

@@ -28,7 +28,7 @@ use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
 /// A transaction's shards, each with an epoch no newer than that of its first statement there.
-pub(crate) type EnteredShards = SmallVec<[(ShardId, Epoch); 4]>;
+pub(crate) type EnteredShards = SmallVec<(ShardId, Epoch), 4>;
 
 /// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);

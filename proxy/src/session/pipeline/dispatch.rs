@@ -123,8 +123,8 @@ impl Session {
             false => single,
         };
         // Reads hold the catalog too, so that their units cannot move until they finish.
-        let candidates: SmallVec<[ShardId; 4]> = match single.target {
-            Target::Shard(shard) => SmallVec::from_slice(&[shard]),
+        let candidates: SmallVec<ShardId, 4> = match single.target {
+            Target::Shard(shard) => SmallVec::from(&[shard]),
             Target::Any => self.shards_for(statement.sql, &catalog),
         };
         let mut candidates = candidates.into_iter().peekable();
@@ -147,9 +147,9 @@ impl Session {
     }
 
     /// Returns the candidate shards for SQL that can run anywhere unless it uses a temporary table.
-    pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<[ShardId; 4]> {
+    pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<ShardId, 4> {
         match self.exec.temporary.home_of(sql) {
-            Some(home) => SmallVec::from_slice(&[home]),
+            Some(home) => SmallVec::from(&[home]),
             None => self.exec.any_shards(catalog),
         }
     }

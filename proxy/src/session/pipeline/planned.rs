@@ -77,9 +77,9 @@ pub(crate) enum PlanObstacle {
     /// The statement must wait for AUTO_INCREMENT values.
     NeedsIds { table: TableId, count: u64, above: u64 },
     /// These moves hold units that the statement uses.
-    Held(SmallVec<[ObservedHold; 1]>),
+    Held(SmallVec<ObservedHold, 1>),
     /// Other sessions have locked tables that the statement uses.
-    Locked(SmallVec<[ObservedLock; 1]>),
+    Locked(SmallVec<ObservedLock, 1>),
     /// This import switches sides, under this version of its route.
     Switching(u32, Epoch),
     /// This import has disabled events for its switch, and the statement changes one.

@@ -24,7 +24,7 @@ use shardline_router::{
     template::{BindInput, Template},
 };
 use shardline_txn_driver::isolation::Isolation;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 impl Session {
@@ -49,8 +49,8 @@ impl Session {
         {
             return None;
         }
-        let mut shards: SmallVec<[ShardId; 4]> = match plan {
-            Plan::Single(Single { target: Target::Shard(shard), .. }) => smallvec![*shard],
+        let mut shards: SmallVec<ShardId, 4> = match plan {
+            Plan::Single(Single { target: Target::Shard(shard), .. }) => SmallVec::from([*shard]),
             Plan::Single(_) if !template.touched_databases().is_empty() => {
                 self.shards_for(input.sql, input.catalog)
             }
@@ -151,7 +151,7 @@ impl Session {
         // The read can run on any of its shards: use the first that is reachable.
         let mut done = Ok(());
         for (shard, check) in std::mem::take(&mut read.checks) {
-            read.checks = smallvec![(shard, check)];
+            read.checks = SmallVec::from([(shard, check)]);
             let plan = Plan::Single(Single { target: Target::Shard(shard), ..single.clone() });
             let (note, timed) = (noted.note.clone(), noted.timed);
             let noted =

@@ -36,7 +36,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
             AnnotatedPlan { note: None, reading: None, lookup: None, check: None, .. }
         );
     let mut any = None;
-    let targets: SmallVec<[&mut ShardId; 4]> = match &mut noted.plan {
+    let targets: SmallVec<&mut ShardId, 4> = match &mut noted.plan {
         Plan::Single(Single { target, traits, .. }) if may && only_reads(*traits) => {
             if let Target::Any = target
                 && let Some(shard) = exec.any_shards(catalog).first()
@@ -45,7 +45,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
                 *target = Target::Shard(*shard);
             }
             match target {
-                Target::Shard(shard) => smallvec::smallvec![shard],
+                Target::Shard(shard) => SmallVec::from([shard]),
                 Target::Any => SmallVec::new(),
             }
         }
@@ -72,7 +72,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
     let (from, session) = (exec.settings.read_from, exec.registration.id);
     let reading = ReplicaRequest { from, catalog, session };
     // Query all replicas before waiting for any.
-    let mut readers: SmallVec<[_; 4]> = SmallVec::new();
+    let mut readers: SmallVec<_, 4> = SmallVec::new();
     for target in targets {
         let Some(reader) = pools.reader(*target, reading) else {
             exec.seen.ask_primary();

@@ -105,7 +105,7 @@ impl Session {
                     self.unlock_tables().await?;
                 }
                 Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => {
-                    let others: SmallVec<[ObservedLock; 4]> = shared
+                    let others: SmallVec<ObservedLock, 4> = shared
                         .meta
                         .catalog()
                         .table_locks
@@ -217,7 +217,7 @@ impl Session {
         tables: &[TableId],
         written: Option<&[TableId]>,
         catalog: &Catalog,
-    ) -> Result<SmallVec<[ObservedLock; 1]>, SqlError> {
+    ) -> Result<SmallVec<ObservedLock, 1>, SqlError> {
         let (mut waits, writes) = (SmallVec::new(), written.is_some());
         let own = self.table_lock.map(|lock| lock.seen);
         for (holder, lock) in &catalog.table_locks {

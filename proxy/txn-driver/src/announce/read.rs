@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 const END_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A lock check for each of a statement's shards.
-pub type ShardChecks = SmallVec<[(ShardId, LockCheck); 1]>;
+pub type ShardChecks = SmallVec<(ShardId, LockCheck), 1>;
 
 /// What the announcements say about the rows that a statement has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

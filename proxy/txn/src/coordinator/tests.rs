@@ -18,9 +18,9 @@ impl Run {
         let xid = Xid { incarnation: Incarnation(1), counter: 1 };
         let participants = Participants {
             anchor: ANCHOR,
-            branches: smallvec![B2, B3],
-            readers: smallvec![READER],
-            checks: smallvec![ANCHOR, B2],
+            branches: SmallVec::from([B2, B3]),
+            readers: SmallVec::from([READER]),
+            checks: SmallVec::from([ANCHOR, B2]),
         };
         let machine = Coordinator::new(xid, participants, Rules::default());
         let mut run = Run { machine, now: Instant::now() };

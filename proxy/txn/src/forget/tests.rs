@@ -1,7 +1,7 @@
 //! Tests of xid allocation, batching, deletion order and the watermark.
 
 use super::*;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 const ANCHOR: ShardId = ShardId(1);
 const BRANCH: ShardId = ShardId(2);
@@ -11,7 +11,7 @@ fn ledger() -> Ledger {
 }
 
 fn committed(xid: Xid) -> Event {
-    let branches = smallvec![(BRANCH, LockSet::default())];
+    let branches = SmallVec::from([(BRANCH, LockSet::default())]);
     Event::Committed(CommittedTxn { xid, anchor: ANCHOR, branches })
 }
 
@@ -71,7 +71,7 @@ fn a_batch_is_full_when_one_shard_has_enough_branches() {
         let batch_size = (1..=BATCH_MAX).find(|count| {
             let xid = ledger.begin().expect("few are in doubt");
             let shard = ShardId(BRANCH.0 + (count % shards) as u32);
-            let branches = smallvec![(shard, LockSet::default())];
+            let branches = SmallVec::from([(shard, LockSet::default())]);
             let event = Event::Committed(CommittedTxn { xid, anchor: ANCHOR, branches });
             matches!(ledger.step(now, event)[..], [Command::ForgetBranches { .. }, ..])
         });

@@ -186,7 +186,7 @@ fn quiet_shards_are_whole_at_once_and_old_commits_do_not_tear() {
 fn what_is_aborted_and_not_undone_yet_is_named() {
     let (anchor, branch) = (ShardId(1), ShardId(2));
     let mut stuck = ShardTxnRows::default();
-    stuck.prepared.insert(xid(0), (anchor, Branches::from_slice(&[branch])));
+    stuck.prepared.insert(xid(0), (anchor, Branches::from(&[branch])));
     let snapshots = ClusterTxnRows::from([(anchor, ShardTxnRows::default()), (branch, stuck)]);
     let none = BTreeSet::new();
     let judgement = judge(&snapshots, &snapshots, &none, &none);

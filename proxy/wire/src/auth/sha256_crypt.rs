@@ -59,7 +59,7 @@ fn digest(password: &[u8], salt: &[u8], rounds: u32) -> [u8; 32] {
 fn letters(digest: &[u8; 32]) -> [u8; 43] {
     let mut out = [0; 43];
     let (groups, tail) = out.split_at_mut(40);
-    for (group, [a, b, c]) in groups.chunks_exact_mut(4).zip(ORDER) {
+    for (group, [a, b, c]) in groups.as_chunks_mut::<4>().0.iter_mut().zip(ORDER) {
         write(group, u32::from_be_bytes([0, digest[a], digest[b], digest[c]]));
     }
     write(tail, u32::from_be_bytes([0, 0, digest[31], digest[30]]));

@@ -135,7 +135,9 @@ impl Link {
                 tracker.save().await?;
             }
         }
-        if let Err(error) = self.protect_direct_writes(&Vec::from_iter(tables.clone()), tracker).await {
+        if let Err(error) =
+            self.protect_direct_writes(&Vec::from_iter(tables.clone()), tracker).await
+        {
             return self.roll_back().await.and(Err(error));
         }
         let mut before = None;

@@ -202,7 +202,7 @@ async fn misses_rows<Q: Query>(
         let count = format!("SELECT COUNT(*) FROM {table} FORCE INDEX ({name}) WHERE {condition}");
         let row = server.query(count.as_bytes()).await?.pop();
         counts.push(row.and_then(|it| text(&it, 0)?.parse::<u64>().ok()));
-        if counts.chunks_exact(2).any(|pair| pair[0] >= pair[1]) {
+        if counts.as_chunks().0.iter().any(|[first, second]| first >= second) {
             return Ok(false);
         }
     }

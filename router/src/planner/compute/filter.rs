@@ -8,7 +8,7 @@ use crate::{
 };
 use sqlparser::ast::{
     BinaryOperator, DataType, DateTimeField, Expr, ExtractSyntax, Function, FunctionArg,
-    FunctionArgExpr, FunctionArguments, SearchModifier, TimezoneInfo,
+    FunctionArgExpr, FunctionArguments, InTarget, SearchModifier, TimezoneInfo,
 };
 
 /// Maximum nesting depth of a filter.
@@ -192,7 +192,9 @@ impl<'a> FilterReader<'a> {
                 let of = [operand(expr)?, operand(low)?, operand(high)?];
                 Some(Filter::Between { negated: *negated, of: Box::new(of) })
             }
-            Expr::InList { expr, list, negated } if list.len() <= VALUES_MAX => {
+            Expr::In { expr, target: InTarget::List(list), negated, .. }
+                if list.len() <= VALUES_MAX =>
+            {
                 let of = Box::new(self.operand(expr, depth + 1)?);
                 let list = list.iter().map(|value| self.operand(value, depth + 1));
                 let list = list.collect::<Option<Vec<_>>>()?;

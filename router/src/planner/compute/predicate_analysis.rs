@@ -19,8 +19,8 @@ use crate::{
 };
 use shardline_model::catalog::{Column, Table, TableKind};
 use sqlparser::ast::{
-    BinaryOperator, Expr, GroupByExpr, Query, Select, SelectItem, SetExpr, Statement, TableFactor,
-    Visitor,
+    BinaryOperator, Expr, GroupByExpr, InTarget, Query, Select, SelectItem, SetExpr, Statement,
+    TableFactor, Visitor,
 };
 use std::{
     collections::BTreeSet,
@@ -225,7 +225,7 @@ impl Visitor for PredicateAnalyzer<'_> {
         let asked = match expr {
             Expr::Exists { subquery, .. } => Some(subquery),
             // If the operand held a subquery, this one would not be the next scope.
-            Expr::InSubquery { expr: column, subquery, .. } => {
+            Expr::In { expr: column, target: InTarget::Subquery(subquery), .. } => {
                 column_parts(bare(column), self.pieces).map(|_| subquery)
             }
             _ => None,
@@ -234,7 +234,7 @@ impl Visitor for PredicateAnalyzer<'_> {
             self.asked.insert(self.next);
         }
         match expr {
-            Expr::InSubquery { expr: column, subquery, negated } => {
+            Expr::In { expr: column, target: InTarget::Subquery(subquery), negated, .. } => {
                 let is_term = !negated && self.terms.contains(&address(expr));
                 self.look_within(expr, column, subquery, is_term);
             }

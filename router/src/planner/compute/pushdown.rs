@@ -16,7 +16,7 @@ use crate::{
     walk::Walk,
 };
 use sqlparser::ast::{
-    BinaryOperator, Expr, JoinConstraint, Query, Select, SetExpr, Statement, TableAlias,
+    BinaryOperator, Expr, InTarget, JoinConstraint, Query, Select, SetExpr, Statement, TableAlias,
     TableFactor, Visitor,
 };
 use std::{collections::BTreeMap, ops::ControlFlow};
@@ -228,7 +228,7 @@ impl<'a> BlockVisitor<'a> {
                         }
                     }
                 }
-                Expr::InSubquery { expr, subquery, negated: false } => {
+                Expr::In { expr, target: InTarget::Subquery(subquery), negated: false, .. } => {
                     if let Some((own, other)) = target(expr).zip(self.only_column(subquery)) {
                         self.tie(own, other);
                     }

@@ -40,7 +40,7 @@ impl RowId {
 }
 
 /// The ids of a statement's rows; a single id is stored inline.
-pub(crate) type RowIds = SmallVec<[RowId; 1]>;
+pub(crate) type RowIds = SmallVec<RowId, 1>;
 
 /// The id of every row; empty when the table has no AUTO_INCREMENT column.
 pub(crate) fn row_ids(

@@ -179,7 +179,7 @@ pub(crate) fn column_at(
     if !matches!(expr.len(), 1 | 3 | 5) {
         return None;
     }
-    let mut parts = SmallVec::<[_; 3]>::new();
+    let mut parts = SmallVec::<_, 3>::new();
     for (offset, index) in expr.enumerate() {
         if offset % 2 == 0 {
             parts.push(pieces.identifier(index)?);
@@ -187,7 +187,7 @@ pub(crate) fn column_at(
             return None;
         }
     }
-    let parts: SmallVec<[&str; 3]> = parts.iter().map(|part| part.as_ref()).collect();
+    let parts: SmallVec<&str, 3> = parts.iter().map(|part| part.as_ref()).collect();
     facts.column(0, &parts)
 }
 

@@ -176,7 +176,7 @@ proptest! {
                 }
             }
         }
-        let bytes = postcard::to_stdvec(&catalog).unwrap();
+        let bytes = postcard::to_vec(&catalog).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<Catalog>(&bytes).unwrap(), &catalog);
         let json = serde_json::to_string(&catalog).unwrap();
         prop_assert_eq!(&serde_json::from_str::<Catalog>(&json).unwrap(), &catalog);

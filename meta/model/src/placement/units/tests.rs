@@ -152,7 +152,7 @@ proptest! {
         if !matches!(left, Units::Slots(_)) {
             prop_assert_eq!(overlaps, found);
         }
-        let bytes = postcard::to_stdvec(&left).unwrap();
+        let bytes = postcard::to_vec(&left).unwrap();
         prop_assert_eq!(postcard::from_bytes::<Units>(&bytes).unwrap(), left);
     }
 }
