@@ -105,7 +105,7 @@ async fn an_archive_comes_back_out_of_a_bucket() -> Result<()> {
     };
     let refused = run(&fetch).await?;
     ensure!(!refused.status.success(), "it is read without a key");
-    fs::remove_dir_all(&to)?;
+    ensure!(!fs::exists(&to)?, "a refused fetch leaves files");
     let done = run(&with_key).await?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     let back = UpCluster::start(&["--archive", &to], None).await?;
