@@ -1,5 +1,5 @@
-# What people and CI run; docs/internals/testing.md describes the tests. Each target installs what a fresh
-# Debian machine lacks, and installs nothing when everything is there.
+# What people and CI run; docs/internals/testing.md describes the tests. Each target installs the Debian
+# packages that it lacks, and names the toolchains that are missing or too old.
 
 CARGO ?= cargo
 # The release profile with a short build time. Packages and `make bench` use the plain one.
@@ -156,8 +156,8 @@ endif
 	cd $* && npm ci --silent --no-audit --no-fund
 	touch $@
 
-target/lint/ready: .ci/lint/requirements.txt | deps-tests
-	python3 -m venv target/lint
+target/lint/ready: .ci/lint/requirements.txt .python-version | deps-tests
+	python3 -m venv --clear target/lint
 	target/lint/bin/pip install --quiet --disable-pip-version-check -r $<
 	touch $@
 
@@ -166,18 +166,18 @@ clients: $(CLIENTS)/venv/ready $(CLIENTS)/venv-schema/ready $(CLIENTS)/go-client
 	$(CLIENTS)/debezium/Follow.class tests/clients/node/node_modules/ready
 	CARGO_TARGET_DIR=$(CLIENTS)/sqlx $(CARGO) build --locked --manifest-path tests/clients/sqlx/Cargo.toml
 
-$(CLIENTS)/venv/ready: tests/clients/python/requirements.txt
-	python3 -m venv $(CLIENTS)/venv
+$(CLIENTS)/venv/ready: tests/clients/python/requirements.txt .python-version
+	python3 -m venv --clear $(CLIENTS)/venv
 	$(CLIENTS)/venv/bin/pip install --quiet -r $<
 	touch $@
 
-$(CLIENTS)/venv-schema/ready: tests/clients/schema/requirements.txt
-	python3 -m venv $(CLIENTS)/venv-schema
+$(CLIENTS)/venv-schema/ready: tests/clients/schema/requirements.txt .python-version
+	python3 -m venv --clear $(CLIENTS)/venv-schema
 	$(CLIENTS)/venv-schema/bin/pip install --quiet -r $<
 	touch $@
 
-$(CLIENTS)/venv-suites/ready: tests/clients/suites.txt
-	python3 -m venv $(CLIENTS)/venv-suites
+$(CLIENTS)/venv-suites/ready: tests/clients/suites.txt .python-version
+	python3 -m venv --clear $(CLIENTS)/venv-suites
 	$(CLIENTS)/venv-suites/bin/pip install --quiet -r $<
 	touch $@
 
@@ -198,19 +198,24 @@ $(CLIENTS)/go-client: tests/clients/go/main.go tests/clients/go/go.mod
 $(CLIENTS)/go-orm: tests/clients/go/gorm/main.go tests/clients/go/go.mod
 	cd tests/clients/go && go build -buildvcs=false -o ../../../$@ ./gorm
 
+# The rules below empty their directory first, or an older version's jar would stay on the class path.
+COPY_JARS = mvn --quiet --batch-mode enforcer:enforce dependency:copy-dependencies \
+	-DoutputDirectory="$(CURDIR)/$(@D)/jars"
+JAVAC = javac --release 25 -d $(@D) -cp "$(@D)/jars/*"
+
 $(CLIENTS)/java/Orm.class: tests/clients/java/Orm.java tests/clients/java/pom.xml
-	mvn --quiet --batch-mode --file tests/clients/java/pom.xml dependency:copy-dependencies \
-		-DoutputDirectory="$(CURDIR)/$(CLIENTS)/java/jars"
-	javac -Xlint -d $(CLIENTS)/java -cp "$(CLIENTS)/java/jars/*" tests/clients/java/Orm.java
+	rm -rf $(@D)
+	$(COPY_JARS) --file tests/clients/java/pom.xml
+	$(JAVAC) -Xlint $<
 
 $(CLIENTS)/debezium/Follow.class: tests/clients/debezium/Follow.java tests/clients/debezium/pom.xml
-	mvn --quiet --batch-mode --file tests/clients/debezium/pom.xml dependency:copy-dependencies \
-		-DoutputDirectory="$(CURDIR)/$(@D)/jars"
-	javac -Xlint:all,-path -d $(@D) -cp "$(@D)/jars/*" $<
+	rm -rf $(@D)
+	$(COPY_JARS) --file tests/clients/debezium/pom.xml
+	$(JAVAC) -Xlint:all,-path $<
 
 $(CLIENTS)/c-client: tests/clients/c/client.c
 	mkdir -p $(CLIENTS)
-	$(CC) -Wall -Wextra -o $@ $< $$(mariadb_config --cflags --libs)
+	$(CC) -std=c23 -Wall -Wextra -o $@ $< $$(mariadb_config --cflags --libs)
 
 deps:
 	.ci/dependencies server

@@ -26,7 +26,6 @@ impl Engine {
         let classes = format!("{0}:{0}/jars/*", built("debezium").display());
         let mut command = Command::new("java");
         command.args([
-            "-Dfile.encoding=UTF-8",
             "-Dstdout.encoding=UTF-8",
             "-cp",
             &classes,

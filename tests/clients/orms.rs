@@ -95,7 +95,7 @@ async fn hibernate_and_rails() -> Result<()> {
         let arguments = ["-cp", &classes, "Orm", url, database, more];
         Program::new("java", &arguments, &[])
     };
-    let portions = "?useCursorFetch=true&sslMode=DISABLED";
+    let portions = "?useCursorFetch=true";
     see_the_same(&[
         Program { databases: &["hibernate"], ..hibernate("jdbc:mariadb:", "hibernate", "") },
         Program {

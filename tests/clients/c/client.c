@@ -71,13 +71,13 @@ static void fill(void) {
 
 int main(void) {
     const char *authority = getenv("SL_CA");
-    db = mysql_init(NULL);
+    db = mysql_init(nullptr);
     if (authority && *authority) {
         my_bool verify = 1;
         mysql_options(db, MYSQL_OPT_SSL_CA, authority);
         mysql_options(db, MYSQL_OPT_SSL_VERIFY_SERVER_CERT, &verify);
     }
-    if (!mysql_real_connect(db, getenv("SL_HOST"), getenv("SL_USER"), getenv("SL_PASSWORD"), getenv("SL_DATABASE"), atoi(getenv("SL_PORT")), NULL, 0)) fail("connecting", mysql_error(db));
+    if (!mysql_real_connect(db, getenv("SL_HOST"), getenv("SL_USER"), getenv("SL_PASSWORD"), getenv("SL_DATABASE"), atoi(getenv("SL_PORT")), nullptr, 0)) fail("connecting", mysql_error(db));
     if (authority && *authority && !mysql_get_ssl_cipher(db)) fail("connecting", "without TLS");
     change("CREATE TABLE t_hash (id BIGINT NOT NULL PRIMARY KEY, name VARCHAR(40), amount DECIMAL(10,2)) SHARD BY HASH (id)");
     change("CREATE TABLE t_range (id INT NOT NULL, day DATE NOT NULL, PRIMARY KEY (id, day)) SHARD BY RANGE (day) (VALUES LESS THAN ('2025-01-01') ON s1, VALUES LESS THAN ('2026-01-01') ON s2, VALUES LESS THAN (MAXVALUE) ON s3)");

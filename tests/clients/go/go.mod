@@ -1,16 +1,16 @@
 module shardline.test/clients
 
-go 1.18
+go 1.27
 
 require (
-	github.com/go-sql-driver/mysql v1.8.1
-	gorm.io/driver/mysql v1.5.7
+	github.com/go-sql-driver/mysql v1.11.0
+	gorm.io/driver/mysql v1.6.1
 	gorm.io/gorm v1.31.2
 )
 
 require (
-	filippo.io/edwards25519 v1.1.0 // indirect
+	filippo.io/edwards25519 v1.2.0 // indirect
 	github.com/jinzhu/inflection v1.0.0 // indirect
 	github.com/jinzhu/now v1.1.5 // indirect
-	golang.org/x/text v0.20.0 // indirect
+	golang.org/x/text v0.45.0 // indirect
 )

@@ -27,8 +27,7 @@ func check(good bool, step string, got ...any) {
 }
 
 func number(err error) uint16 {
-	var server *mysql.MySQLError
-	if errors.As(err, &server) {
+	if server, ok := errors.AsType[*mysql.MySQLError](err); ok {
 		return server.Number
 	}
 	return 0

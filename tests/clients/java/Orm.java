@@ -57,6 +57,8 @@ public class Orm {
             .setProperty("hibernate.dialect", "org.hibernate.dialect.MariaDBDialect")
             .setProperty("hibernate.connection.username", System.getenv("SL_USER"))
             .setProperty("hibernate.connection.password", System.getenv("SL_PASSWORD"))
+            // Both drivers use TLS by default, and the single server has none.
+            .setProperty("hibernate.connection.sslMode", "DISABLED")
             .setProperty("hibernate.jdbc.batch_size", "20")
             .setProperty("hibernate.jdbc.fetch_size", "3")
             .addAnnotatedClass(Customer.class)
