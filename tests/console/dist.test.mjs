@@ -11,7 +11,7 @@ const WEB = new URL("../../console/web", import.meta.url).pathname;
 function files(folder) {
   const found = readdirSync(folder, { recursive: true, withFileTypes: true }).filter((entry) => entry.isFile());
   return new Map(found.map((entry) => {
-    const path = join(entry.parentPath ?? entry.path, entry.name);
+    const path = join(entry.parentPath, entry.name);
     return [relative(folder, path), readFileSync(path)];
   }));
 }
