@@ -11,11 +11,14 @@ pub mod records;
 pub mod rotation;
 pub mod seed;
 pub mod settings;
+mod yaml;
 
 pub mod bootstrap;
 pub mod export;
 pub mod planner;
 pub mod step;
+
+use yaml::from_yaml;
 
 pub use environment::References;
 pub use file::{ClusterFile, DatabaseSpec, LocalSpec, ShardsSpec, TableSpec, UserSpec};
@@ -127,7 +130,9 @@ pub fn parse_with(text: &str, references: &References<'_>) -> Result<ClusterFile
         let error = error.without_snippet();
         ValidationError {
             place: error.location().map_or((1, 1), |location| place_of(&location)),
-            message: message_without_place(&error.to_string()),
+            message: message_without_place(
+                &error.render_with_formatter(&serde_saphyr::UserMessageFormatter),
+            ),
         }
     })?;
     file.resolve(references)?;
@@ -163,12 +168,6 @@ fn check_api_version(text: &str) -> Result<(), ValidationError> {
         }
         Ok(_) | Err(_) => Ok(()),
     }
-}
-
-/// Parses YAML 1.2: `N`, `no` and `on` are strings; only `true` and `false` are booleans.
-fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
-    let options = serde_saphyr::options! { strict_booleans: true };
-    serde_saphyr::from_str_with_options(text, options)
 }
 
 /// Strips the position from a parser message, because the caller prefixes it.

@@ -82,3 +82,32 @@ fn a_limit_that_allows_nothing_is_an_error() {
     assert!(fault.message.contains("shard_connections_max must be at least 1"), "{fault:?}");
     assert_eq!(fault.place.0, 2);
 }
+
+#[test]
+fn keys_without_a_value_and_quoted_numbers_are_accepted() {
+    let text = "apiVersion: shardline/v1\nusers:\n  # app: {}\nsettings: ~\nhosts: null\n\
+        local: {options: , replicas: '2'}\nlimits: {shard_connections_max: \"80\"}\n\
+        databases:\n  bare:\n  bank:\n    create: 'false'\n    tables:\n";
+    let file = parse(text, no_variables).expect("valid");
+    assert!(file.users.is_empty() && file.local.options.is_empty());
+    assert_eq!((file.local.replicas, file.limits.shard_connections_max), (Some(2), Some(80)));
+    assert_eq!(Vec::from_iter(file.databases.keys()), ["bank", "bare"]);
+    assert_eq!(file.databases["bank"].value.create, Some(false));
+}
+
+#[test]
+fn many_tables_can_share_an_anchored_rule() {
+    let head = "apiVersion: shardline/v1\ndatabases:\n  bank:\n    tables:\n";
+    let tables = String::from_iter((0..400).map(|number| format!("      t{number}: *rule\n")));
+    let text = format!("{head}      first: &rule {{shard_by: hash(id)}}\n{tables}");
+    let file = parse(&text, no_variables).expect("valid");
+    assert_eq!(file.databases["bank"].value.tables.len(), 401);
+}
+
+#[test]
+fn a_yaml_error_does_not_refer_to_the_parser_library() {
+    for rest in ["shards: 1\nshards: 2\n", "---\nshards: 2\n"] {
+        let message = fault(&format!("apiVersion: shardline/v1\n{rest}")).message;
+        assert!(!message.contains("Options") && !message.contains("from_str"), "{message}");
+    }
+}
