@@ -35,6 +35,8 @@ const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// How long the end of an import tries to leave the old server in order.
 const TIDYING_MAX: Duration = Duration::from_secs(30);
+/// How many outdated objects a refusal names.
+const NAMED_OBJECTS_MAX: usize = 20;
 
 impl Resumable for Importer {
     type Id = u32;
@@ -331,7 +333,7 @@ async fn end(request: Request, serial: u64, tracker: &mut Tracker) -> Result<()>
     tracker.answer(serial, None).await
 }
 
-/// Fails if a table may not be at the position of the others. No verification can show that without the source.
+/// Fails if a table or an object may not be at the position of the others. No verification can show that without the source.
 fn refuse_inexact_copy(job: &Job, catalog: &Catalog) -> Result<()> {
     let (checkpoint, databases) = (&job.checkpoint, &job.settings.databases);
     let mut keys = cascading_keys(catalog, databases);
@@ -350,6 +352,18 @@ fn refuse_inexact_copy(job: &Job, catalog: &Catalog) -> Result<()> {
             "table {}.{} lacks the changes that have cascaded from {}.{}, which is not imported; \
              pass --force to accept that",
             table.database, table.name, key.parent_database, key.parent_table
+        )
+    } else if checkpoint.has_stale_list {
+        let stale = checkpoint.stale.iter().map(|(kind, name)| format!("{} {name}", kind.word()));
+        let mut objects = Vec::from_iter(stale.take(NAMED_OBJECTS_MAX)).join(", ");
+        if checkpoint.stale.is_empty() {
+            objects = "views, triggers or routines".into();
+        } else if checkpoint.stale.len() > NAMED_OBJECTS_MAX {
+            objects += " and more";
+        }
+        format!(
+            "the source's last schema changes have not reached {objects}; pass --force, and \
+             repeat those changes in the cluster"
         )
     } else {
         return Ok(());

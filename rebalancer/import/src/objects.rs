@@ -4,30 +4,26 @@
 //! definition, which is safe to repeat. Events are disabled on the target. The old server gets no
 //! triggers while it follows, as it would fire them for changes that include their effects.
 
+mod sync;
+
 use crate::{
-    built_in_functions::changed_meaning,
     definers,
     dialect::Dialect,
-    error::{ImportError, Result},
+    error::Result,
     job::{Job, LeftOut, Name, ObjectKind},
-    sequences,
     server::Server,
 };
 use shardline_binlog::{Family, undo};
 use shardline_codec::object::{self, DefinitionEntry, Destination};
 use shardline_ddl::information_schema::collation_sql;
-use shardline_meta_client::MetaClient;
 use shardline_model::import::Side;
 use shardline_router::{definer::Clauses, lexer::SqlMode};
 use shardline_syntax::trigger::with_database_collation;
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+
+pub(crate) use sync::{Pair, sync};
 
 /// ER_SPECIFIC_ACCESS_DENIED_ERROR: the account may not name another definer.
 const DEFINER_DENIED: u16 = 1227;
-const DEFINER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// All kinds, in the order in which they are created.
 pub(crate) const KINDS: [ObjectKind; 6] = {
@@ -145,6 +141,20 @@ impl Server {
         self.run(format!("DROP {} IF EXISTS {}", kind.word(), name.quoted())).await
     }
 
+    /// Returns the kind of the view or sequence that has this name, which no table can have too.
+    pub(crate) async fn table_like_kind(&mut self, name: &Name) -> Result<Option<ObjectKind>> {
+        let listed = self.listed(&name.0, Some(&name.1)).await?.pop();
+        Ok(listed.and_then(|it| ObjectKind::named(&it.table_type.to_lowercase())))
+    }
+
+    /// Drops the view or sequence that has this name.
+    pub(crate) async fn free_table_name(&mut self, name: &Name) -> Result<()> {
+        match self.table_like_kind(name).await? {
+            Some(kind) => self.drop_object(kind, name).await,
+            None => Ok(()),
+        }
+    }
+
     /// Whether one statement can replace an object, so that no reader misses it.
     fn replaces(&self, kind: ObjectKind) -> bool {
         let is_routine = matches!(kind, ObjectKind::Function | ObjectKind::Procedure);
@@ -205,13 +215,6 @@ impl Server {
     }
 }
 
-/// Both sides, for [`sync`].
-pub(crate) struct Pair<'p> {
-    pub(crate) origin: &'p mut Server,
-    pub(crate) target: &'p mut Server,
-    pub(crate) dialect: &'p Dialect,
-}
-
 /// Has the origin's routines, views and events created again, since the target may have old ones.
 pub(crate) async fn invalidate_programs(origin: &mut Server, job: &mut Job) -> Result<()> {
     for kind in [ObjectKind::Function, ObjectKind::Procedure, ObjectKind::View, ObjectKind::Event] {
@@ -244,146 +247,7 @@ pub(crate) async fn left_behind(target: &mut Server, job: &Job) -> Result<Vec<Le
     Ok(found)
 }
 
-/// Makes the target's objects of these kinds equal to the origin's, but keeps those that were
-/// [`left_behind`]. Those that it rejects are recorded as left out.
-pub(crate) async fn sync(
-    pair: Pair<'_>,
-    kinds: &[ObjectKind],
-    job: &mut Job,
-    meta: &MetaClient,
-) -> Result<()> {
-    let Pair { origin, target, dialect } = pair;
-    let (mut missing, mut kept) = (Vec::new(), left_behind(target, job).await?);
-    let (mut replaced, has_triggers) = (BTreeSet::new(), target.side == Side::Cluster);
-    // An interrupted attempt may have left a database with the collation of one of its programs.
-    for database in job.settings.databases.iter().filter(|_| kinds.contains(&ObjectKind::Function))
-    {
-        crate::tables::define_database((origin, target), dialect, database).await?;
-    }
-    for &kind in kinds.iter().filter(|kind| has_triggers || **kind != ObjectKind::Trigger) {
-        for database in job.settings.databases.clone() {
-            let wanted = origin.objects(&database, kind).await?;
-            let is = |entry: &LeftOut, name: &Name| {
-                entry.kind == kind.word() && entry.name == name.to_string()
-            };
-            kept.retain(|entry| !wanted.iter().any(|(name, _)| is(entry, name)));
-            let mut present = target.objects(&database, kind).await?;
-            present.retain(|(name, _)| !kept.iter().any(|entry| is(entry, name)));
-            let outdated = outdated(kind, [&wanted, &present], &job.checkpoint.stale);
-            for (name, _) in present.iter().filter(|(name, _)| outdated.contains(name)) {
-                if target.replaces(kind) && wanted.iter().any(|it| it.0 == *name) {
-                    replaced.insert((kind, name.clone()));
-                } else {
-                    target.drop_object(kind, name).await?;
-                }
-            }
-            for (name, _) in wanted.iter().filter(|(name, _)| outdated.contains(name)) {
-                missing.push((kind, name.clone(), String::new()));
-            }
-        }
-    }
-    // A view may need one that comes later.
-    for _ in 0..missing.len() {
-        let (before, mut rejected) = (missing.len(), Vec::new());
-        for (kind, name, _) in missing {
-            let created = async {
-                // The binlog brings that change.
-                let Some(mut object) = origin.listed_object(kind, &name).await? else {
-                    return Ok(Ok(true));
-                };
-                if let Some(change) = dialect
-                    .changed_defaults
-                    .in_program(&object.definition)
-                    .filter(|_| dialect.keeps_collations)
-                {
-                    return Ok(Err(format!("{change}; {}", crate::dialect::COLLATION_REMEDY)));
-                }
-                match target.side {
-                    Side::Source => {
-                        await_definer(&mut object, origin, meta).await?;
-                        definers::restore_recorded(&mut object, job);
-                    }
-                    Side::Cluster => {
-                        if let Some(reason) = changed_meaning(origin, target, &object).await? {
-                            return Ok(Err(format!("{reason}; rename it")));
-                        }
-                        definers::for_cluster(&mut object, origin, &meta.catalog(), job.id)
-                    }
-                }
-                let has_definer = target.create_object(&object, dialect).await?;
-                // On the old server, that would count as a client's write.
-                if kind == ObjectKind::Sequence && target.side == Side::Cluster {
-                    sequences::copy(origin, target, &name).await?;
-                }
-                Ok::<_, ImportError>(Ok(has_definer))
-            };
-            match created.await {
-                Ok(Ok(true)) => {}
-                Ok(Ok(false)) => job.note(definer_note(kind, &name)),
-                Ok(Err(reason)) => rejected.push((kind, name, reason)),
-                Err(error) if error.is_rejection() => {
-                    rejected.push((kind, name, error.to_string()))
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        missing = rejected;
-        if missing.len() == before || missing.is_empty() {
-            break;
-        }
-    }
-    job.left_out.retain(|it| kept.contains(it) || kinds.iter().all(|kind| kind.word() != it.kind));
-    for (kind, name, reason) in missing {
-        if replaced.contains(&(kind, name.clone())) {
-            target.drop_object(kind, &name).await?;
-        }
-        job.leave_out(kind.word(), name.to_string(), reason);
-    }
-    job.checkpoint.stale.retain(|(kind, _)| !kinds.contains(kind));
-    Ok(())
-}
-
-/// While the cluster creates or renames a view, it shows the shard's definer and `SQL SECURITY`.
-async fn await_definer(object: &mut Object, cluster: &mut Server, meta: &MetaClient) -> Result<()> {
-    let deadline = Instant::now() + DEFINER_WAIT_MAX;
-    while object.kind == ObjectKind::View
-        && definers::definer_of(object, cluster).is_none()
-        && meta
-            .catalog()
-            .table(&object.name.0, &object.name.1)
-            .is_none_or(|it| it.definer.is_some())
-    {
-        if Instant::now() >= deadline {
-            return Err(ImportError::Blocked(format!(
-                "a change of view {} has not ended",
-                object.name
-            )));
-        }
-        tokio::time::sleep(crate::POLL_INTERVAL).await;
-        *object = cluster.object(object.kind, &object.name).await?;
-    }
-    Ok(())
-}
-
 pub(crate) fn definer_note(kind: ObjectKind, name: &Name) -> String {
     let word = kind.word();
     format!("On the old server, the import's account is now the definer of {word} {name}.")
-}
-
-/// The objects that only one side has, or that have changed. Triggers fire in the order of their
-/// creation, so all those of a table are replaced together.
-fn outdated(
-    kind: ObjectKind,
-    [wanted, present]: [&[(Name, String)]; 2],
-    stale: &BTreeSet<(ObjectKind, Name)>,
-) -> BTreeSet<Name> {
-    let has = |list: &[(Name, String)], name: &Name| list.iter().any(|it| it.0 == *name);
-    let changed = wanted.iter().chain(present).filter(|(name, _)| {
-        !has(wanted, name) || !has(present, name) || stale.contains(&(kind, name.clone()))
-    });
-    let changed: Vec<_> = changed.collect();
-    let is_outdated = |(name, table): &&(Name, String)| {
-        changed.iter().any(|it| it.0 == *name || (kind == ObjectKind::Trigger && it.1 == *table))
-    };
-    wanted.iter().chain(present).filter(is_outdated).map(|(name, _)| name.clone()).collect()
 }

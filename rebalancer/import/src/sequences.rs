@@ -7,10 +7,10 @@ const MISSING: u16 = 1146;
 
 /// A sequence's row: the first value that is neither issued nor cached, the definition, and the number
 /// of cycles.
-type State = [String; 8];
+pub(crate) type State = [String; 8];
 
 /// `None` if the sequence is gone. A row that is not all integers is of a table that has taken its name.
-async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
+pub(crate) async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
     match server.texts(&format!("SELECT * FROM {}", name.quoted())).await {
         Err(error) if error.code() == Some(MISSING) => Ok(None),
         rows => Ok(rows?.pop().filter(|row| row.iter().all(|it| it.parse::<i128>().is_ok()))),
@@ -20,11 +20,18 @@ async fn read_state(server: &mut Server, name: &Name) -> Result<Option<State>> {
 /// Copies a sequence's state, and discards the target's cached values. `RESTART` or an `INSERT` may
 /// have moved it back, or redefined it.
 pub(crate) async fn copy(origin: &mut Server, target: &mut Server, name: &Name) -> Result<()> {
-    let (wanted, found) = (read_state(origin, name).await?, read_state(target, name).await?);
-    let Some((wanted, found)) = wanted.zip(found) else { return Ok(()) };
+    match read_state(origin, name).await? {
+        Some(state) => set_state(target, name, &state).await,
+        None => Ok(()),
+    }
+}
+
+/// Sets a sequence's state, if the target has the sequence.
+pub(crate) async fn set_state(target: &mut Server, name: &Name, wanted: &State) -> Result<()> {
+    let Some(found) = read_state(target, name).await? else { return Ok(()) };
 
     // SETVAL only advances, but unlike INSERT it does not wait for readers such as a backup.
-    let [next, definition @ .., cycles] = &wanted;
+    let [next, definition @ .., cycles] = wanted;
     if found[1..7] == *definition {
         let set = format!("SELECT SETVAL({}, {next}, 0, {cycles})", name.quoted());
         if !target.value(&set).await?.is_empty() {

@@ -328,6 +328,7 @@ pub(crate) async fn define_table(
     let create = exact_definition(origin, name).await?;
     drop_table(target, name).await?;
     let Some(mut create) = create else { return Ok(false) };
+    target.free_table_name(name).await?;
     if dialect.family == Family::Mariadb {
         create = ShownTable::parse(&create).for_mariadb();
     }

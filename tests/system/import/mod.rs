@@ -14,6 +14,7 @@ mod resumption;
 mod schema_changes;
 mod sources;
 mod standby_reads;
+mod stored_objects;
 mod switch_races;
 
 use anyhow::Result;

@@ -46,6 +46,11 @@ impl Link {
         (at, end): (&Position, Option<Position>),
         tracker: &mut Tracker,
     ) -> Result<()> {
+        if let Effect::Replay(names) | Effect::Copy(names) = &effect
+            && query.is_some_and(statement::renames)
+        {
+            self.invalidate_renamed(names, tracker).await?;
+        }
         let checkpoint = &mut tracker.job.checkpoint;
         match effect {
             Effect::Nothing => {}
@@ -55,6 +60,7 @@ impl Link {
             Effect::Objects(kind, names) => {
                 checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
                 checkpoint.has_stale_list = true;
+                tracker.save().await?;
                 if kind == ObjectKind::Sequence {
                     // The next table or row may need it.
                     self.sync_kinds(&[kind], tracker).await?;
@@ -94,6 +100,19 @@ impl Link {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
+    }
+
+    /// Has views and sequences created again if a rename involves one. Each name may then belong to
+    /// another definition than on the target.
+    async fn invalidate_renamed(&mut self, names: &[Name], tracker: &mut Tracker) -> Result<()> {
+        for name in names {
+            if let Some(kind) = self.target.table_like_kind(name).await? {
+                let checkpoint = &mut tracker.job.checkpoint;
+                checkpoint.stale.extend(names.iter().map(|it| (kind, it.clone())));
+                checkpoint.has_stale_list = true;
+            }
+        }
+        Ok(())
     }
 
     /// Whether the statement at `at` would rename the parent of a foreign key that may have the new name already.

@@ -1,0 +1,135 @@
+//! Views, sequences and stored programs that change on a standby's source.
+
+use super::cluster;
+use anyhow::{Context, Result, ensure};
+use mysql_async::Conn;
+use shardline_tests::{
+    UpCluster,
+    import::{ImportCommand, Source},
+    sql,
+    timing::HANG,
+    wait,
+};
+
+const STEP: &str = "UPDATE shop.gate SET n = n + 1";
+
+struct Standby {
+    source: Source,
+    cluster: UpCluster,
+    import: ImportCommand,
+}
+
+impl Standby {
+    async fn start(schema: &[&str]) -> Result<Self> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let gate = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE gate (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO gate VALUES (1, 0)",
+        ];
+        source.run(&[&gate, schema].concat()).await?;
+        let start = format!("start {} --follow-only --yes", source.arguments("shop"));
+        import.ends_with(0, &start).await?;
+        Ok(Self { source, cluster, import })
+    }
+
+    /// Runs statements on the source, and lets the follower see them only after the last.
+    async fn overtake(&self, statements: &[&str]) -> Result<()> {
+        let _holder = self.lock("gate").await?;
+        self.source.run(&[&["USE shop", STEP], statements].concat()).await
+    }
+
+    async fn lock(&self, table: &str) -> Result<Conn> {
+        let mut holder = self.cluster.connect_shard("s1").await?;
+        let lock = format!("SELECT * FROM shop.{table} FOR UPDATE");
+        sql::run(&mut holder, &["BEGIN", &lock]).await?;
+        Ok(holder)
+    }
+
+    async fn until_equal(&self, query: &str) -> Result<()> {
+        let wanted = sql::value(&mut self.source.server.connect().await?, query).await?;
+        wait::until("the standby follows", HANG, async || {
+            let found = sql::value(&mut self.cluster.connect().await?, query).await?;
+            ensure!(found == wanted, "{query}: {found}, but {wanted} on the source");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Runs each migration, and waits until the standby has the same tables and the same value in `v`.
+    async fn migrate(&self, migrations: &[&[&str]]) -> Result<()> {
+        let tables = "SELECT GROUP_CONCAT(table_name, ' ', table_type ORDER BY table_name) \
+                      FROM information_schema.tables WHERE table_schema = 'shop'";
+        for migration in migrations {
+            self.overtake(migration).await?;
+            for query in ["SELECT n FROM shop.gate", tables, "SELECT * FROM shop.v"] {
+                self.until_equal(query).await.context(migration.join("; "))?;
+            }
+        }
+        self.import.ends_with(0, "verify 1").await.map(drop)
+    }
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn tables_and_views_take_each_others_names() -> Result<()> {
+        let standby = Standby::start(&["CREATE VIEW v AS SELECT 1 AS id"]).await?;
+        let migrations: [&[&str]; 6] = [
+            &["DROP VIEW v", "CREATE TABLE v (id INT PRIMARY KEY)", "INSERT INTO v VALUES (2)"],
+            &["RENAME TABLE v TO t", "CREATE VIEW v AS SELECT 3 AS id"],
+            &["RENAME TABLE v TO w, t TO v"],
+            &["CREATE OR REPLACE VIEW w AS SELECT 4 AS id", "RENAME TABLE v TO t, w TO v"],
+            &["CREATE VIEW w AS SELECT 5 AS id", "RENAME TABLE v TO x, w TO v, x TO w"],
+            &["DROP VIEW v", "RENAME TABLE t TO v"],
+        ];
+        standby.migrate(&migrations).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_sequences_and_views_take_each_others_names() -> Result<()> {
+        let standby = Standby::start(&["CREATE VIEW v AS SELECT 1 AS id"]).await?;
+        let migrations: [&[&str]; 4] = [
+            &["DROP VIEW v", "CREATE SEQUENCE v START WITH 2 NOCACHE", "SELECT NEXTVAL(v)"],
+            &["CREATE SEQUENCE w START WITH 9 NOCACHE", "RENAME TABLE v TO x, w TO v, x TO w"],
+            &["DROP TABLE v", "CREATE TABLE v (id INT PRIMARY KEY)", "INSERT INTO v VALUES (4)"],
+            &["DROP TABLE v", "CREATE SEQUENCE v START WITH 5 NOCACHE", "SELECT NEXTVAL(v)"],
+        ];
+        standby.migrate(&migrations).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_cutover_without_the_source_names_outdated_objects_and_keeps_them() -> Result<()> {
+        let mut standby = Standby::start(&[
+            "CREATE TABLE entry (id INT PRIMARY KEY, n INT)",
+            "CREATE TRIGGER first BEFORE INSERT ON entry FOR EACH ROW SET NEW.n = 7",
+            "CREATE VIEW v AS SELECT 1 AS id",
+        ])
+        .await?;
+        let holder = standby.lock("entry").await?;
+        let changes = [
+            "CREATE OR REPLACE VIEW v AS SELECT 2 AS id",
+            "CREATE TRIGGER second BEFORE INSERT ON entry FOR EACH ROW SET NEW.n = NEW.n + 1",
+            "INSERT INTO entry (id) VALUES (1)",
+        ];
+        standby.overtake(&changes).await?;
+        wait::until("the follower waits behind the changed objects", HANG, async || {
+            let waiting = "SELECT 1 FROM information_schema.processlist \
+                           WHERE info LIKE '%INSERT INTO%entry%' AND id <> CONNECTION_ID()";
+            sql::value(&mut standby.cluster.connect_shard("s1").await?, waiting).await
+        })
+        .await?;
+        standby.source.server.kill().await?;
+        drop(holder);
+
+        let refusal = standby.import.ends_with(1, "cutover 1 --old-server lost --yes").await?;
+        ensure!(refusal.contains("view shop.v, trigger shop.second"), "{refusal}");
+        standby.import.ends_with(0, "cutover 1 --old-server lost --force --yes").await?;
+        let mut client = standby.cluster.connect().await?;
+        sql::run(&mut client, &["INSERT INTO shop.entry (id) VALUES (2)"]).await?;
+        ensure!(sql::value(&mut client, "SELECT n FROM shop.entry WHERE id = 2").await? == "7");
+        Ok(())
+    }
+}
