@@ -199,7 +199,7 @@ pub(crate) async fn refuse_other_databases(
                 "not_empty",
                 format!("the new server has tables in database {name}, unknown to the cluster"),
             )
-            .hint("use an empty server"));
+            .hint("use an empty server, or drop that database there if an earlier attempt has left it"));
         }
     }
     Ok(())
