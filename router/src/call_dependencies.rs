@@ -108,6 +108,8 @@ pub(crate) fn view_with_side_effects(
     if pieces.is_any_word(0, &["SHOW", "DESC", "DESCRIBE", "EXPLAIN", "HELP"]) {
         return None;
     }
+    // An import's source fires its own triggers and generates its own ids. Its views may also be newer than the copy's.
+    let is_source = catalog.shards.keys().any(|it| it.is_import_source());
     named_views(pieces, catalog, database).into_iter().find(|name| {
         let view = FunctionDependencies { tables: [name.clone()].into(), ..Default::default() };
         let CallDependencies { uses, tables, .. } = collect_transitive(view, catalog);
@@ -116,10 +118,9 @@ pub(crate) fn view_with_side_effects(
         let needs_ids = |it: &Arc<Table>| {
             it.auto_increment.is_some() && !matches!(it.kind, TableKind::Single { .. })
         };
-        uses.has_side_effects()
-            || !uses.variables.is_empty()
-            || (inserts && tables.iter().any(needs_ids))
-            || (writes && has_indexes_or_triggers(tables, catalog))
+        let needs_proxy = (inserts && tables.iter().any(needs_ids))
+            || (writes && has_indexes_or_triggers(tables, catalog));
+        uses.has_side_effects() || !uses.variables.is_empty() || (needs_proxy && !is_source)
     })
 }
 

@@ -1,4 +1,4 @@
-//! Views, sequences and stored programs that change on a standby's source.
+//! Views, sequences and stored programs that change on an import's source.
 
 use super::cluster;
 use anyhow::{Context, Result, ensure};
@@ -98,6 +98,55 @@ mod slow {
             &["DROP TABLE v", "CREATE SEQUENCE v START WITH 5 NOCACHE", "SELECT NEXTVAL(v)"],
         ];
         standby.migrate(&migrations).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_event_arrives_from_another_database() -> Result<()> {
+        let create = "CREATE EVENT other.e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO SELECT 1";
+        let standby = Standby::start(&["CREATE DATABASE other", create]).await?;
+        standby.overtake(&["ALTER EVENT other.e ON COMPLETION PRESERVE RENAME TO moved"]).await?;
+        let events = "SELECT event_name FROM information_schema.events WHERE event_schema = 'shop'";
+        standby.until_equal(events).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_write_that_passes_through_uses_the_sources_view() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE gate (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO gate VALUES (1, 0)",
+            "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT)",
+            "INSERT INTO t (n) VALUES (1), (2), (3)",
+            "CREATE TRIGGER adds BEFORE INSERT ON t FOR EACH ROW SET NEW.n = NEW.n + @step",
+            "CREATE VIEW v AS SELECT * FROM t",
+            "CREATE VIEW w AS SELECT * FROM t",
+        ];
+        source.run(&schema).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let standby = Standby { source, cluster, import };
+        let holder = standby.lock("gate").await?;
+        let mut client = standby.cluster.connect().await?;
+        let script = [
+            "USE shop",
+            STEP,
+            "CREATE OR REPLACE VIEW v AS SELECT * FROM t WHERE id = 3",
+            "DELETE FROM v",
+            "DROP VIEW w",
+            "CREATE TABLE w (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO w VALUES (9, 9)",
+            "SET @step = 100",
+            "INSERT INTO v (n) VALUES (4)",
+        ];
+        sql::run(&mut client, &script).await?;
+        assert_eq!(sql::value(&mut client, "SELECT LAST_INSERT_ID()").await?, "4");
+        drop(holder);
+        standby.import.ends_with(0, "cutover 1 --yes").await?;
+        let rows = "SELECT GROUP_CONCAT(id, ':', n ORDER BY id) FROM t";
+        assert_eq!(sql::value(&mut client, rows).await?, "1:1,2:2,4:104");
+        assert_eq!(sql::value(&mut client, "SELECT n FROM w").await?, "9");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -96,7 +96,9 @@ impl Subject {
             "EVENT" if sets_only_status(cursor) => Self::EventStatus,
             _ => {
                 let table = name_after(cursor, "ON").filter(|_| kind == "TRIGGER");
-                Self::Objects { kind, names: names()?, table }
+                let mut names = names()?;
+                names.extend(new_event_name(cursor).filter(|_| kind == "EVENT"));
+                Self::Objects { kind, names, table }
             }
         })
     }
@@ -123,6 +125,12 @@ fn name_after(mut cursor: Cursor<'_>, keyword: &str) -> Option<Name> {
     cursor.until(|at| at.is_any(keyword));
     cursor.skip();
     Name::parse(&mut cursor)
+}
+
+fn new_event_name(mut cursor: Cursor<'_>) -> Option<Name> {
+    Name::parse(&mut cursor)?;
+    cursor.until(|at| at.is_any("RENAME DO"));
+    cursor.eat("RENAME TO").then(|| Name::parse(&mut cursor))?
 }
 
 fn sets_only_status(mut cursor: Cursor<'_>) -> bool {
