@@ -72,7 +72,7 @@ fn text(archive: &ArchiveView) -> String {
     let mut moments = match (archive.first_unix_s, archive.last_unix_s) {
         (Some(first), Some(last)) => {
             let behind = archive.behind_s.unwrap_or(0);
-            format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last.max(first)))
+            format!("{} to {} ({behind} s ago)", format_utc(first), format_utc(last))
         }
         _ => "not yet: waiting for the first dump of each shard".to_owned(),
     };

@@ -219,14 +219,16 @@ impl Recovery {
         });
         let broken = |error| OperationError::failed("broken", format!("scan failed: {error}"));
         let (ends, gaps, bytes, dumps) = looked.await.map_err(broken)??;
-        let last_unix_s = ends.as_ref().map(|(_, last)| last.at_ms / 1_000);
+        let seconds = ends.map(|(first, last)| (first.at_ms.div_ceil(1_000), last.at_ms / 1_000));
+        // Times are whole seconds, and the first points may all lie within one.
+        let (first_unix_s, last_unix_s) = seconds.filter(|(first, last)| first <= last).unzip();
         let health = self.archive_health.lock().clone();
         Ok(ArchiveView {
             settings: Some(settings),
-            first_unix_s: ends.as_ref().map(|(first, _)| first.at_ms.div_ceil(1_000)),
+            first_unix_s,
             last_unix_s,
             gaps,
-            behind_s: last_unix_s.map(|last| unix_s().saturating_sub(last)),
+            behind_s: seconds.map(|(_, last)| unix_s().saturating_sub(last)),
             bytes,
             dumps,
             copied_unix_s: health.copied_ms.map(|ms| ms / 1_000),
