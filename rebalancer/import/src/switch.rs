@@ -138,6 +138,7 @@ impl Link {
             (Instant::now() + SWITCH_MAX, self.origin.side == Side::Source);
         self.close_in(tracker, LAG_MAX, deadline).await?;
         check_ready(tracker, force, &objects::left_behind(&mut self.target, &tracker.job).await?)?;
+        refuse_open_alter(tracker).await?;
         let mut primary = self.sides.writer(self.origin.side).open().await?;
         let locks_out = is_cutover && needs_read_only(&mut primary, old_server, tracker).await?;
         if !force {
@@ -225,6 +226,7 @@ impl Link {
         if self.target.side == Side::Source && recorded_triggers(tracker).await? != recorded {
             return Ok(false);
         }
+        refuse_open_alter(tracker).await?;
         if locks_out {
             tracker.job.switch.made_read_only = true;
             tracker.save().await?;
@@ -303,6 +305,28 @@ async fn recorded_triggers(tracker: &Tracker) -> Result<Vec<(String, Vec<Trigger
         catalog.tables().filter(|it| tracker.job.settings.databases.contains(&it.database));
     let tables = tables.filter(|it| !it.triggers().is_empty());
     Ok(tables.map(|it| (it.name.clone(), it.triggers().to_vec())).collect())
+}
+
+/// Refuses a rollback during an online ALTER, whose cutover or revert would change only the cluster's copy.
+async fn refuse_open_alter(tracker: &Tracker) -> Result<()> {
+    if tracker.job.origin == Side::Source {
+        return Ok(());
+    }
+    let (catalog, databases) =
+        (tracker.importer.fresh_catalog().await?, &tracker.job.settings.databases);
+    let open = catalog.schema_changes.values().find(|change| {
+        change.work.shadow.is_some()
+            && change
+                .objects
+                .iter()
+                .any(|object| databases.iter().any(|it| it == object.database()))
+    });
+    open.map_or(Ok(()), |change| {
+        Err(ImportError::Blocked(format!(
+            "job {} is altering an imported table; end it with `shardline rebalance finish` or `cancel`",
+            change.job
+        )))
+    })
 }
 
 /// Refuses a switch that would lose something, unless the operator may and does accept that.

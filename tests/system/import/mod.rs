@@ -8,6 +8,7 @@ mod legacy_objects;
 mod life;
 mod name_resolution;
 mod obstacles;
+mod online_alter;
 mod pass_through;
 mod related_tables;
 mod resumption;

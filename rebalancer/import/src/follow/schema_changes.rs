@@ -9,10 +9,11 @@ use crate::{
     error::{ImportError, Result},
     job::{Name, ObjectKind, Position},
     link::Link,
-    tables,
+    tables::{self, Listed},
     tracker::Tracker,
 };
 use shardline_binlog::control::Query;
+use shardline_ddl::information_schema::Definition;
 use shardline_model::import::Side;
 use shardline_replicate::logged;
 use shardline_syntax::ddl::ShownTable;
@@ -93,13 +94,43 @@ impl Link {
                 (tracker.job.checkpoint.has_stale_list, tracker.job.checkpoint.is_suspect) =
                     (true, true);
             }
-            Effect::Unknown => (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true),
+            Effect::Unknown => {
+                (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true);
+                if query.is_none() {
+                    let changed = self.with_other_columns(at, tracker).await?;
+                    if !changed.is_empty() {
+                        return self.copy_anew(&changed, tracker).await;
+                    }
+                }
+            }
         }
         end.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
         match tracker.job.checkpoint.schema_before.take() {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
+    }
+
+    /// Returns the tables whose columns differ between the sides, unless they were copied after `at`. An incident
+    /// may stand for a schema change, such as the revert of an online ALTER, and rows are applied by position.
+    async fn with_other_columns(&mut self, at: &Position, tracker: &Tracker) -> Result<Vec<Name>> {
+        // Versions print types differently.
+        let has_types = !self.has_other_version();
+        let columns = |table: Option<Definition>| {
+            let columns = table.into_iter().flat_map(|it| it.columns);
+            Vec::from_iter(columns.map(|it| (it.name, has_types.then_some(it.column_type))))
+        };
+
+        let mut changed = Vec::new();
+        for Listed { name, .. } in self.origin.tables(&tracker.job.settings.databases).await? {
+            if !tracker.job.checkpoint.is_copied(&name, at)
+                && columns(self.origin.definition(&name).await?)
+                    != columns(self.target.definition(&name).await?)
+            {
+                changed.push(name);
+            }
+        }
+        Ok(changed)
     }
 
     /// Has views and sequences created again if a rename involves one. Each name may then belong to
