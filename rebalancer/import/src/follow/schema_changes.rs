@@ -60,11 +60,15 @@ impl Link {
             }
             Effect::Objects(kind, names) => {
                 checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
-                checkpoint.has_stale_list = true;
+                let was_stale = std::mem::replace(&mut checkpoint.has_stale_list, true);
                 tracker.save().await?;
                 if kind == ObjectKind::Sequence {
                     // The next table or row may need it.
                     self.sync_kinds(&[kind], tracker).await?;
+                    // An object that is left out may have needed it.
+                    let job = &mut tracker.job;
+                    job.checkpoint.has_stale_list = was_stale || !job.left_out.is_empty();
+                    tracker.save().await?;
                 }
             }
             Effect::Replay(names) | Effect::Copy(names)
