@@ -167,12 +167,13 @@ impl Cluster {
         self.nodes.remove(&id).unwrap().runtime.shutdown_background();
     }
 
-    /// Shuts a node down cleanly.
+    /// Shuts a node down cleanly, and waits until it has closed its files.
     pub(crate) async fn stop(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
         node.shutdown.trigger();
         node.running.await.unwrap().unwrap();
-        node.runtime.shutdown_background();
+        // The last task that holds the log writes to it once more when the runtime drops it.
+        tokio::task::spawn_blocking(move || drop(node.runtime)).await.unwrap();
     }
 
     pub(crate) fn client_config(&self) -> ClientConfig {

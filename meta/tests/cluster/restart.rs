@@ -86,7 +86,12 @@ async fn a_leader_on_an_old_image_loses_no_change() {
     client.propose(rename("before")).await.unwrap();
     let leader = cluster.leader(&client).await;
     let log = cluster.data_dir(leader).join("log.redb");
-    let image = std::fs::read(&log).unwrap();
+    // A disk image is atomic, but a read of the running node's file is not.
+    let image = eventually("the log is unchanged between two reads", || async {
+        let image = std::fs::read(&log).unwrap();
+        (image == std::fs::read(&log).unwrap()).then_some(image)
+    })
+    .await;
     client.propose(rename("after")).await.unwrap();
     eventually("every node has the change", || async {
         let status = client.cluster_status().await.ok()?;
