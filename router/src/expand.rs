@@ -73,6 +73,35 @@ pub fn inline_views(sql: &[u8], reading: &InlineContext<'_>) -> Result<Vec<u8>, 
     })
 }
 
+/// Returns the views that a statement may use, also through other views.
+pub fn reached_views<'c>(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+    catalog: &'c Catalog,
+) -> Vec<&'c Table> {
+    let mut views: Vec<&Table> = Vec::new();
+    let mut unread = vec![(sql, mode, database)];
+    while let Some((sql, mode, database)) = unread.pop() {
+        let Ok(pieces) = Pieces::of(sql, mode) else { continue };
+        let named = |at: usize| {
+            let qualifier = (at > 1 && pieces.is(at - 1, TokenKind::Dot))
+                .then(|| pieces.identifier(at - 2))
+                .flatten();
+            catalog.table(qualifier.as_deref().or(database)?, &pieces.identifier(at)?)
+        };
+        for view in (0..pieces.len()).filter_map(named) {
+            if let Some(select) = &view.view
+                && views.iter().all(|it| it.id != view.id)
+            {
+                views.push(view);
+                unread.push((select.as_bytes(), SqlMode::default(), None));
+            }
+        }
+    }
+    views
+}
+
 /// Inlines views recursively; None if `sql` references no view.
 fn inline_recursively(
     sql: &[u8],

@@ -216,6 +216,8 @@ impl BackendConnection {
     /// Records that the response was read completely.
     pub fn response_ended(&mut self, status: Status) {
         self.status = status;
+        // The connection may have lost its default database, so no other session may get it.
+        self.scratch |= status.contains(Status::DB_DROPPED);
         if status.contains(Status::IN_TRANS) {
             self.characteristics_pending = false;
         }

@@ -18,12 +18,20 @@ const ENTRIES_MAX: usize = 4_096;
 /// How long an entry is used. This bounds the effect of changes that are not announced: growing
 /// tables, and routines replaced on a server directly or through a proxy of an earlier release.
 const LIFETIME: Duration = Duration::from_secs(5);
-/// The kind and name of the catalog record that is rewritten whenever a routine changes.
+/// The kind and name of the catalog record that is rewritten whenever a routine, or a source's schema, changes.
 const ROUTINES: (&str, &str) = ("routines", "version");
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// A row of SHOW CREATE PROCEDURE or SHOW CREATE FUNCTION.
 pub(crate) type DefinitionRow = Vec<Option<Bytes>>;
+
+/// A view as an import's source has it.
+#[derive(Clone)]
+pub(crate) struct SourceView {
+    pub(crate) select: String,
+    pub(crate) columns: Vec<shardline_model::catalog::Column>,
+    pub(crate) collation: String,
+}
 
 /// Identifies the definitions of all tables and routines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +100,8 @@ pub(crate) struct Memos {
     /// What the triggers of an import's source leave on a connection.
     pub(crate) source_triggers:
         Memo<shardline_model::id::ShardId, Arc<shardline_passthrough::triggers::TriggerEffects>>,
+    /// What an import's source has under the name of a view of the copy.
+    pub(crate) source_views: Memo<shardline_model::id::TableId, Option<SourceView>>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

@@ -1,9 +1,9 @@
 //! A view's strings have the collation of the session that created it, whichever session reads it.
 
-use super::InlineContext;
+use super::{InlineContext, reached_views};
 use crate::{
     coercible::{self, charset_of},
-    lexer::{SqlMode, TokenKind},
+    lexer::SqlMode,
     parse::Pieces,
 };
 use shardline_model::{
@@ -28,25 +28,7 @@ pub fn views_with_strings<'c>(
     database: Option<&str>,
     catalog: &'c Catalog,
 ) -> Vec<&'c Table> {
-    let mut views: Vec<&Table> = Vec::new();
-    let mut unread = vec![(sql, mode, database)];
-    while let Some((sql, mode, database)) = unread.pop() {
-        let Ok(pieces) = Pieces::of(sql, mode) else { continue };
-        let named = |at: usize| {
-            let qualifier = (at > 1 && pieces.is(at - 1, TokenKind::Dot))
-                .then(|| pieces.identifier(at - 2))
-                .flatten();
-            catalog.table(qualifier.as_deref().or(database)?, &pieces.identifier(at)?)
-        };
-        for view in (0..pieces.len()).filter_map(named) {
-            if let Some(select) = &view.view
-                && views.iter().all(|it| it.id != view.id)
-            {
-                views.push(view);
-                unread.push((select.as_bytes(), SqlMode::default(), None));
-            }
-        }
-    }
+    let mut views = reached_views(sql, mode, database, catalog);
     views.retain(|it| it.view.as_ref().is_some_and(|select| select.contains('\'')));
     views
 }

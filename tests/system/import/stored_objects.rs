@@ -12,6 +12,8 @@ use shardline_tests::{
 };
 
 const STEP: &str = "UPDATE shop.gate SET n = n + 1";
+/// On MySQL, the import's account needs this for objects whose definer is `root`.
+const MAY_DROP_ANY: &str = "/*!80016 GRANT SYSTEM_USER ON *.* TO migrator */";
 
 struct Standby {
     source: Source,
@@ -120,6 +122,7 @@ mod slow {
             "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT)",
             "INSERT INTO t (n) VALUES (1), (2), (3)",
             "CREATE TRIGGER adds BEFORE INSERT ON t FOR EACH ROW SET NEW.n = NEW.n + @step",
+            MAY_DROP_ANY,
             "CREATE VIEW v AS SELECT * FROM t",
             "CREATE VIEW w AS SELECT * FROM t",
         ];
@@ -146,6 +149,68 @@ mod slow {
         let rows = "SELECT GROUP_CONCAT(id, ':', n ORDER BY id) FROM t";
         assert_eq!(sql::value(&mut client, rows).await?, "1:1,2:2,4:104");
         assert_eq!(sql::value(&mut client, "SELECT n FROM w").await?, "9");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statements_that_pass_through_use_replaced_programs_and_views() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let schema = [
+            MAY_DROP_ANY,
+            "SET GLOBAL log_bin_trust_function_creators = 1",
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE gate (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO gate VALUES (1, 0)",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)",
+            "CREATE FUNCTION wanted() RETURNS INT NO SQL RETURN @wanted",
+            "CREATE VIEW v AS SELECT * FROM t WHERE id >= wanted()",
+            "CREATE VIEW w AS SELECT * FROM t WHERE id >= wanted()",
+        ];
+        source.run(&schema).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let standby = Standby { source, cluster, import };
+        let holder = standby.lock("gate").await?;
+        let mut client = standby.cluster.connect().await?;
+        let script = [
+            "USE shop",
+            STEP,
+            "SET @wanted = 2, @step = 1000",
+            "CREATE PROCEDURE pay() SQL SECURITY INVOKER UPDATE t SET n = n + 10 WHERE id = 1",
+            "CALL pay()",
+            "DROP PROCEDURE pay",
+            "CREATE PROCEDURE pay() SQL SECURITY INVOKER UPDATE t SET n = n + 100 WHERE id = 1",
+            "CALL pay()",
+            "SELECT * FROM v",
+            "CREATE OR REPLACE VIEW v AS SELECT id, n, 'é' AS mark FROM t WHERE id = wanted()",
+            "CREATE TRIGGER adds BEFORE UPDATE ON t FOR EACH ROW SET @seen = NEW.n + @step",
+            "UPDATE t SET n = 4 WHERE id = 3",
+        ];
+        sql::run(&mut client, &script).await?;
+        assert_eq!(sql::value(&mut client, "SELECT @seen").await?, "1004");
+        assert_eq!(sql::rows(&mut client, "SELECT * FROM v").await?, [["2", "2", "é"]]);
+        sql::run(&mut client, &["DELETE FROM v", "DROP VIEW w", "CREATE TABLE w (id INT KEY)"])
+            .await?;
+        assert_eq!(sql::error_of(&mut client, "DELETE FROM w").await?, 1412);
+        drop(holder);
+        standby.import.ends_with(0, "cutover 1 --yes").await?;
+        let rows = "SELECT GROUP_CONCAT(id, ':', n ORDER BY id) FROM t";
+        assert_eq!(sql::value(&mut client, rows).await?, "1:111,3:4");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_database_is_created_again_while_statements_pass_through() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["USE shop", "SELECT * FROM t", "DROP DATABASE shop"]).await?;
+        assert_eq!(sql::value(&mut client, "SELECT DATABASE() IS NULL").await?, "1");
+        let again = ["CREATE DATABASE shop", "USE shop", "CREATE TABLE u (id INT PRIMARY KEY)"];
+        sql::run(&mut client, &again).await?;
+        assert_eq!(sql::value(&mut client, "SELECT DATABASE()").await?, "shop");
         Ok(())
     }
 

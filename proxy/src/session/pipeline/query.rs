@@ -75,6 +75,7 @@ impl Session {
             if let Ok(noted @ AnnotatedPlan { plan: Plan::Single(single), note, reading, .. }) =
                 &planned.plan
                 && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
+                && super::source_schema::changed_source(&noted.plan, &planned.catalog).is_none()
                 && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
             {
                 let mut catalog = Some(planned.catalog);
@@ -210,7 +211,9 @@ impl Session {
             drop((noted, catalog));
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
         }
+        let mut changed_source = None;
         if catalog.has_imports() {
+            changed_source = super::source_schema::changed_source(&noted.plan, &catalog);
             Box::pin(import::read_triggers(&mut self.exec, (&noted.plan, statement.sql), &catalog))
                 .await?;
         }
@@ -243,6 +246,9 @@ impl Session {
             Some(read) => Box::pin(self.run_at_level((read, noted), statement, catalog)).await,
             None => self.run_plan(noted, statement, catalog).await,
         };
+        if let Some(source) = changed_source {
+            Box::pin(super::source_schema::after_change(&mut self.exec, source)).await;
+        }
         if let Some(lifted) = lifted {
             self.exec.restore_limits(lifted);
         }

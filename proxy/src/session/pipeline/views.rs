@@ -1,5 +1,6 @@
 //! Inlines the views of a cross-shard statement.
 
+use super::source_schema;
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
@@ -8,6 +9,7 @@ use crate::{
 };
 use shardline_ddl::information_schema::view_collation_sql;
 use shardline_model::catalog::{Catalog, Table};
+use shardline_passthrough::source_of;
 use shardline_router::{
     expand::{self, InlineContext, ViewCollations},
     lexer::Lexer,
@@ -52,17 +54,19 @@ impl Session {
         sql: &[u8],
         catalog: &Arc<Catalog>,
     ) -> Result<Result<(Vec<u8>, bool), SqlError>, Failure> {
-        let mut collations = ViewCollations::default();
-        let (mode, database) = (self.exec.mode, self.exec.state.database());
-        for view in expand::views_with_strings(sql, mode, database, catalog) {
-            let collation = Box::pin(self.view_collation(view, catalog)).await?;
-            collations.views.extend(collation.map(|it| (view.id, it)));
-        }
+        let (catalog, mut collations) = match source_of(catalog) {
+            Some(source) => {
+                Box::pin(source_schema::with_current_views(&mut self.exec, source, sql, catalog))
+                    .await?
+            }
+            None => (catalog.clone(), self.view_collations(sql, catalog).await?),
+        };
+        let catalog = &catalog;
         self.exec.state.names().collation().clone_into(&mut collations.connection);
 
         let reading = InlineContext {
             database: self.exec.state.database(),
-            mode,
+            mode: self.exec.mode,
             utf8: self.exec.state.names().client_is_utf8(),
             catalog: &self.exec.temporary.over_all(catalog),
             collations: &collations,
@@ -80,6 +84,20 @@ impl Session {
             Box::pin(self.prepare_collations(text)).await;
         }
         Ok(written.map_err(|refusal| SqlError::refused(&refusal)))
+    }
+
+    async fn view_collations(
+        &mut self,
+        sql: &[u8],
+        catalog: &Catalog,
+    ) -> Result<ViewCollations, Failure> {
+        let mut collations = ViewCollations::default();
+        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        for view in expand::views_with_strings(sql, mode, database, catalog) {
+            let collation = Box::pin(self.view_collation(view, catalog)).await?;
+            collations.views.extend(collation.map(|it| (view.id, it)));
+        }
+        Ok(collations)
     }
 
     /// Returns the `collation_connection` that a view was created with; `None` if it has been dropped.

@@ -37,6 +37,7 @@ mod reshard_keys;
 pub(crate) mod temporary_row_id;
 
 pub(super) use dry_run::dry_run_program;
+pub(crate) use dry_run::with_strings_in;
 
 use super::{audit_log::AuditCategory, implicit_commit::commit_before};
 use crate::cluster::schema_change::unlogged_settings::{stopword_warning, time_zone_warning};
