@@ -1,8 +1,13 @@
 //! Derives the statement that reverts an ALTER from the SHOW CREATE TABLE output before and after
 //! it. An ALTER that discards data has no inverse. No I/O.
 
+use crate::inherited_collation::without_inherited_collations;
+use shardline_lexer::SqlMode;
 use shardline_model::sql::quote_identifier;
-use shardline_syntax::ddl::{Element, ElementKind, IndexKind, Key, ShownTable, splice};
+use shardline_syntax::ddl::{
+    AlterSpec, AlterTable, AttributeKind, Column, DropKind, Element, ElementKind, IndexKind, Key,
+    ShownTable, splice,
+};
 use std::fmt::Write as _;
 
 /// The values with which ALTER TABLE removes a table option.
@@ -108,7 +113,7 @@ fn back(
     }
     let mut clauses: Vec<String> =
         only_in(after, before).into_iter().map(dropped).collect::<Option<_>>()?;
-    columns_back(&columns(before), &columns(after), &mut clauses)?;
+    columns_back(&columns(before), &columns(after), &recoded_columns(before, after), &mut clauses)?;
 
     // A server appends an index to those of its kind, so all later ones are added again too.
     let (missing, replaceable) = (only_in(before, after), replaceable_indexes(before, after));
@@ -133,6 +138,68 @@ fn back(
 
     clauses.extend(options_back(before, after)?);
     (!clauses.is_empty()).then(|| format!("ALTER TABLE {table} {}", clauses.join(", ")))
+}
+
+/// The quoted names of the text columns, if the table's collation changes. A server omits that collation
+/// from a column, so the same line then denotes another.
+fn recoded_columns(before: &ShownTable<'_>, after: &ShownTable<'_>) -> Vec<String> {
+    let collation = |table: &ShownTable<'_>| {
+        ["CHARSET", "COLLATE"].map(|name| table.option(name).map(|it| it.value.clone()))
+    };
+    let is_text = |it: &&Column| {
+        ["char", "text", "enum", "set"].iter().any(|end| it.type_name.ends_with(end))
+    };
+    let texts = before.columns().filter(is_text).map(|it| quote_identifier(&it.name));
+    if collation(before) == collation(after) { Vec::new() } else { texts.collect() }
+}
+
+/// Whether an undo has restored a definition. MySQL prints more of a column's collation once a statement has named it.
+pub fn is_restored(before: &str, restored: &str) -> bool {
+    let normalized = |create: &str| {
+        let table = ShownTable::parse(create);
+        let collated = table.columns().filter(|column| {
+            column.attributes.iter().any(|it| matches!(it.kind, AttributeKind::Collate(_)))
+        });
+        let charsets = collated
+            .flat_map(|it| &it.attributes)
+            .filter(|it| matches!(it.kind, AttributeKind::Charset(_)));
+        let text =
+            splice(create.as_bytes(), charsets.map(|it| (it.span.start - 1..it.span.end, "")));
+        ShownTable::parse(&without_inherited_collations(&String::from_utf8_lossy(&text)))
+            .comparable()
+    };
+    normalized(before) == normalized(restored)
+}
+
+/// Returns a definition without the keys and constraints that the undo `back` removes for good.
+pub fn without_added_keys(create: &str, back: &str) -> String {
+    let specs = AlterTable::parse(back.as_bytes(), SqlMode::default())
+        .map(|it| it.specs)
+        .unwrap_or_default();
+    let is_added = |element: &Element| {
+        let clause = dropped(element);
+        let (mut is_dropped, mut is_added_again) = (false, false);
+        for spec in &specs {
+            match spec {
+                AlterSpec::Drop { kind, name, .. } => {
+                    is_dropped |= match &element.kind {
+                        ElementKind::Index(it) => *kind == DropKind::Index && it.name == *name,
+                        ElementKind::ForeignKey(it) => {
+                            *kind == DropKind::ForeignKey && it.name == *name
+                        }
+                        ElementKind::Check { name: own, .. } => {
+                            *kind == DropKind::Constraint && own == name
+                        }
+                        _ => false,
+                    };
+                }
+                AlterSpec::Add(other) => is_added_again |= dropped(other) == clause,
+                _ => {}
+            }
+        }
+        is_dropped && !is_added_again && !element.is_primary_key()
+    };
+    ShownTable::parse(create).without(is_added)
 }
 
 /// Returns the clauses that restore the table options; `None` if none can.
@@ -189,6 +256,7 @@ fn dropped(element: &Element) -> Option<String> {
 fn columns_back(
     before: &[(&str, &str)],
     after: &[(&str, &str)],
+    recoded: &[String],
     clauses: &mut Vec<String>,
 ) -> Option<()> {
     let in_after = |name: &str| after.iter().find(|(other, _)| *other == name);
@@ -220,7 +288,8 @@ fn columns_back(
     let mut place = "FIRST".to_owned();
     for (name, definition) in before {
         let now = in_after(name);
-        let differs = now.is_some_and(|(_, now)| now != definition);
+        let differs =
+            now.is_some_and(|(_, now)| now != definition || recoded.iter().any(|it| it == name));
         if differs || (moved && now.is_some()) {
             let mut clause = format!("MODIFY COLUMN {name}{definition}");
             if moved {
@@ -265,8 +334,30 @@ mod tests {
         let back = "ALTER TABLE `d`.`t` CHANGE COLUMN `x` `b` varchar(9) DEFAULT NULL";
         assert_eq!(done.back.as_deref(), Some(back));
         let done = check("utf8mb4", "latin1");
-        let back = "ALTER TABLE `d`.`t` DEFAULT CHARSET=utf8mb4";
+        let back = "ALTER TABLE `d`.`t` MODIFY COLUMN `b` varchar(9) DEFAULT NULL, DEFAULT CHARSET=utf8mb4";
         assert_eq!(done.back.as_deref(), Some(back));
+    }
+
+    #[test]
+    fn only_the_spelling_of_a_collation_may_differ_after_an_undo() {
+        let table = |column: &str| {
+            BEFORE.replace("varchar(9)", &format!("varchar(9){column}")) + " COLLATE=utf8mb4_bin"
+        };
+        let named = table(" CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
+        assert!(is_restored(&table(" COLLATE utf8mb4_bin"), &named));
+        assert!(is_restored(&table(""), &named));
+        assert!(!is_restored(&table(""), &table(" CHARACTER SET latin1 COLLATE latin1_bin")));
+        assert!(!is_restored(&table(""), &table(" CHARACTER SET utf8mb4")));
+        assert!(!is_restored(BEFORE, &BEFORE.replace("(`b`)", "(`b`) IGNORED")));
+    }
+
+    #[test]
+    fn the_undo_names_the_keys_that_an_alter_adds() {
+        let added = "KEY `i` (`b`),\n  UNIQUE KEY `u` (`b`),\n  CONSTRAINT `c` CHECK (`a` > 0)";
+        let back = check("KEY `i` (`b`)", added).back.unwrap();
+        assert_eq!(without_added_keys(&BEFORE.replace("KEY `i` (`b`)", added), &back), BEFORE);
+        let back = check("`i` (`b`)", "`i` (`b`,`a`)").back.unwrap();
+        assert_eq!(without_added_keys(BEFORE, &back), BEFORE);
     }
 
     #[test]

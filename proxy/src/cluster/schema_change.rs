@@ -26,7 +26,7 @@ mod progress;
 pub(crate) mod takeover;
 
 pub(crate) use progress::{acknowledge_holds, all_acknowledged};
-pub(crate) use settings::{of_state, with_undo_collation};
+pub(crate) use settings::{of_state, use_settings_for_definitions, with_undo_collation};
 pub(crate) use swap::ShardDefinitions;
 
 use super::context::Shared;

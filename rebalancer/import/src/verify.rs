@@ -3,6 +3,7 @@
 //! A row that the engine's verifier cannot match is read with the origin's binlog position under a
 //! shared lock, and compared when the target is at that position. That settles it even for a hot row.
 
+mod definitions;
 mod row_contents;
 
 use crate::{
@@ -22,14 +23,11 @@ use shardline_codec::{definition::TableSchema, object::DefinitionEntry};
 use shardline_replicate::{
     key::{Key, readable},
     verify::{
-        DifferenceKind, Replication, Verifier, differing_collation, differing_column,
-        differing_dropped_default, differing_expression, differing_members,
-        has_same_default_collation, has_same_foreign_keys, missing_constraint,
+        DifferenceKind, Replication, Verifier,
         programs::{self, Programs},
         virtual_index::{REMEDY, find_local_index},
     },
 };
-use shardline_syntax::ddl::{ElementKind, ShownTable};
 use std::{collections::BTreeSet, slice};
 
 /// With more differing rows than this in one chunk, none is locked, and a repair copies the table.
@@ -61,7 +59,7 @@ impl Replication for Following<'_> {
 
 impl Server {
     /// The definition of a base table, if it exists, without the cluster's hidden key.
-    async fn visible_schema(&mut self, name: &Name) -> Result<Option<TableSchema>> {
+    pub(crate) async fn visible_schema(&mut self, name: &Name) -> Result<Option<TableSchema>> {
         let Some(shown) = self.create_table(name).await? else { return Ok(None) };
         let mut schema = self.schema(name).await?;
         schema.create = self.with_own_keys(&schema.create, &shown);
@@ -319,29 +317,10 @@ impl Link {
                  servers the same global stopword settings, and run ALTER TABLE .. FORCE"
             )));
         }
-        // The families differ in which checks they add and enforce.
-        let has_same_family = self.origin.family() == self.target.family();
-        let are_alike = |one: &str, other: &str| self.dialect.are_alike(one, other);
-        let is_to_cluster = self.target.side == shardline_model::import::Side::Cluster;
-        let has_same_version = !self.has_other_version();
-        let differs_in_family = |wanted: &str, found: &str| {
-            differing_expression(wanted, found, has_same_version).is_some()
-                || (is_to_cluster
-                    && (lacks_index(wanted, found) || storage(wanted) != storage(found)))
-                || differing_dropped_default(wanted, found).is_some()
-                || (has_same_version && !has_same_default_collation(wanted, found))
-        };
         Ok(match (wanted, self.target.visible_schema(name).await?) {
             (Some(_), None) => Err(DifferenceKind::Missing),
             (None, Some(_)) => Err(DifferenceKind::Extra),
-            (Some(wanted), Some(found))
-                if differing_column(&wanted, &found).is_some()
-                    || differing_collation(&wanted, &found, are_alike).is_some()
-                    || !has_same_foreign_keys(&name.0, &wanted.create, &found.create)
-                    || missing_constraint(&wanted.create, &found.create).is_some()
-                    || (has_same_family && differs_in_family(&wanted.create, &found.create))
-                    || (has_same_family && differing_members(&wanted, &found).is_some()) =>
-            {
+            (Some(wanted), Some(found)) if self.definitions_differ(name, &wanted, &found) => {
                 Err(DifferenceKind::Changed)
             }
             (_, found) => Ok(found),
@@ -480,19 +459,6 @@ impl Link {
         }
         Ok(differences)
     }
-}
-
-/// A table's engine, whether it is partitioned, and its application-time period.
-fn storage(create: &str) -> (Option<String>, bool, Vec<&str>) {
-    let table = ShownTable::parse(create);
-    let periods = table.lines(|it| it.kind == ElementKind::ApplicationPeriod);
-    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned, periods)
-}
-
-/// Statements name indexes, in hints and in ALTER TABLE.
-fn lacks_index(wanted: &str, found: &str) -> bool {
-    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
-    wanted.iter().any(|key| found.iter().all(|it| (&it.name, &it.parts) != (&key.name, &key.parts)))
 }
 
 fn condition(shape: &Shape, key: &Key) -> String {

@@ -30,10 +30,16 @@ pub(super) fn state(settings: &SchemaSettings) -> SessionState {
 /// could give them another meaning, or reject them.
 pub(super) fn state_for_definitions(settings: &SchemaSettings) -> SessionState {
     let mut state = state_for_undo(settings);
+    use_settings_for_definitions(&mut state);
+    state
+}
+
+/// Gives any state the settings of [`state_for_definitions`].
+pub(crate) fn use_settings_for_definitions(state: &mut SessionState) {
+    state.set_names(Names::utf8mb4());
     let mode = SqlLiteral::from_trusted("'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'");
     let _ = state.set_variable("sql_mode", mode);
     let _ = state.set_variable("explicit_defaults_for_timestamp", SqlLiteral::integer(1));
-    state
 }
 
 /// Begins an undo statement that needs a `collation_connection`. Earlier releases see a comment.

@@ -13,7 +13,6 @@ use crate::{
     tracker::Tracker,
 };
 use shardline_binlog::control::Query;
-use shardline_ddl::information_schema::Definition;
 use shardline_model::import::Side;
 use shardline_replicate::logged;
 use shardline_syntax::ddl::ShownTable;
@@ -101,7 +100,7 @@ impl Link {
             Effect::Unknown => {
                 (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true);
                 if query.is_none() {
-                    let changed = self.with_other_columns(at, tracker).await?;
+                    let changed = self.with_other_definitions(at, tracker).await?;
                     if !changed.is_empty() {
                         return self.copy_anew(&changed, tracker).await;
                     }
@@ -115,22 +114,25 @@ impl Link {
         }
     }
 
-    /// Returns the tables whose columns differ between the sides, unless they were copied after `at`. An incident
-    /// may stand for a schema change, such as the revert of an online ALTER, and rows are applied by position.
-    async fn with_other_columns(&mut self, at: &Position, tracker: &Tracker) -> Result<Vec<Name>> {
-        // Versions print types differently.
-        let has_types = !self.has_other_version();
-        let columns = |table: Option<Definition>| {
-            let columns = table.into_iter().flat_map(|it| it.columns);
-            Vec::from_iter(columns.map(|it| (it.name, has_types.then_some(it.column_type))))
-        };
-
+    /// Returns the tables whose definitions differ between the sides, unless they were copied after `at`. An
+    /// incident may stand for a schema change, such as the revert of an online ALTER, and rows are applied by position.
+    async fn with_other_definitions(
+        &mut self,
+        at: &Position,
+        tracker: &Tracker,
+    ) -> Result<Vec<Name>> {
         let mut changed = Vec::new();
         for Listed { name, .. } in self.origin.tables(&tracker.job.settings.databases).await? {
-            if !tracker.job.checkpoint.is_copied(&name, at)
-                && columns(self.origin.definition(&name).await?)
-                    != columns(self.target.definition(&name).await?)
-            {
+            if tracker.job.checkpoint.is_copied(&name, at) {
+                continue;
+            }
+            let wanted = self.origin.visible_schema(&name).await?;
+            let both = wanted.zip(self.target.visible_schema(&name).await?);
+            if both.is_none_or(|(wanted, found)| {
+                self.definitions_differ(&name, &wanted, &found)
+                    || (!self.has_other_version()
+                        && has_other_options(&wanted.create, &found.create))
+            }) {
                 changed.push(name);
             }
         }
@@ -226,4 +228,19 @@ impl Link {
             done => done.map(|()| true),
         }
     }
+}
+
+/// Whether the options of two tables, or of their keys, differ. Verification accepts that.
+fn has_other_options(wanted: &str, found: &str) -> bool {
+    let [wanted, found] = [wanted, found].map(ShownTable::parse);
+    let options = |table: &ShownTable<'_>| {
+        let options = table.options.iter().filter(|it| it.name != "AUTO_INCREMENT");
+        Vec::from_iter(options.map(|it| (it.name.clone(), it.value.clone())))
+    };
+    let keys = found.keys();
+    options(&wanted) != options(&found)
+        || wanted
+            .keys()
+            .iter()
+            .any(|key| keys.iter().any(|it| it.name == key.name && it.line != key.line))
 }

@@ -1,0 +1,63 @@
+//! Compares a table's definitions on both sides, as far as their versions print them alike. No I/O.
+
+use crate::{job::Name, link::Link};
+use shardline_codec::definition::TableSchema;
+use shardline_model::import::Side;
+use shardline_replicate::verify::{
+    differing_collation, differing_column, differing_dropped_default, differing_expression,
+    differing_members, has_same_default_collation, has_same_foreign_keys, missing_constraint,
+};
+use shardline_syntax::ddl::{ElementKind, Key, ShownTable};
+
+impl Link {
+    /// `wanted` is the origin's definition, and `found` the target's.
+    pub(crate) fn definitions_differ(
+        &self,
+        name: &Name,
+        wanted: &TableSchema,
+        found: &TableSchema,
+    ) -> bool {
+        // The families differ in which checks they add and enforce.
+        let has_same_family = self.origin.family() == self.target.family();
+        let are_alike = |one: &str, other: &str| self.dialect.are_alike(one, other);
+        let is_to_cluster = self.target.side == Side::Cluster;
+        let has_same_version = !self.has_other_version();
+        let differs_in_family = |wanted: &str, found: &str| {
+            differing_expression(wanted, found, has_same_version).is_some()
+                || (is_to_cluster
+                    && (lacks_index(wanted, found) || storage(wanted) != storage(found)))
+                || ignores_other_indexes(wanted, found)
+                || differing_dropped_default(wanted, found).is_some()
+                || (has_same_version && !has_same_default_collation(wanted, found))
+        };
+        differing_column(wanted, found).is_some()
+            || differing_collation(wanted, found, are_alike).is_some()
+            || !has_same_foreign_keys(&name.0, &wanted.create, &found.create)
+            || missing_constraint(&wanted.create, &found.create).is_some()
+            || (has_same_family && differs_in_family(&wanted.create, &found.create))
+            || (has_same_family && differing_members(wanted, found).is_some())
+    }
+}
+
+/// A table's engine, whether it is partitioned, and its application-time period.
+fn storage(create: &str) -> (Option<String>, bool, Vec<&str>) {
+    let table = ShownTable::parse(create);
+    let periods = table.lines(|it| it.kind == ElementKind::ApplicationPeriod);
+    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned, periods)
+}
+
+/// Statements name indexes, in hints and in ALTER TABLE.
+fn lacks_index(wanted: &str, found: &str) -> bool {
+    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
+    wanted.iter().any(|key| found.iter().all(|it| (&it.name, &it.parts) != (&key.name, &key.parts)))
+}
+
+/// Whether the optimizer may use an index on one side only. A hint that names it fails on the other.
+fn ignores_other_indexes(wanted: &str, found: &str) -> bool {
+    let is_ignored =
+        |key: &Key| key.line.ends_with(" IGNORED") || key.line.ends_with(" INVISIBLE */");
+    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
+    wanted
+        .iter()
+        .any(|key| found.iter().any(|it| it.name == key.name && is_ignored(it) != is_ignored(key)))
+}
