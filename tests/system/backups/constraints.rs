@@ -50,3 +50,45 @@ async fn constraints_triggers_and_events_are_restored() -> Result<()> {
     ensure!(counts == ["4", "4", "4"], "{counts:?}");
     Ok(())
 }
+
+mod slow {
+    use super::*;
+    use anyhow::bail;
+    use shardline_tests::{timing::HANG, wait};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_key_of_an_unfinished_alter_is_left_out() -> Result<()> {
+        let stalled = [("SHARDLINE_FAULTS", "backfill.chunk=pause:3600000")];
+        let cluster = UpCluster::start_with(&["--shards", "2"], None, &stalled).await?;
+        let mut client = cluster.connect().await?;
+        let make = [
+            "CREATE DATABASE d",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, n INT, KEY kept (n)) SHARD BY HASH (id)",
+            "INSERT INTO t VALUES (1, 1), (2, 2), (3, 3), (4, 4)",
+        ];
+        sql::run(&mut client, &make).await?;
+        let meanwhile = async {
+            for shard in ["s1", "s2"] {
+                wait::until("the shard has its part of the key", HANG, async || {
+                    let key = "SHOW INDEX FROM d.t WHERE key_name = 'added'";
+                    sql::value(&mut cluster.connect_shard(shard).await?, key).await
+                })
+                .await?;
+            }
+            back_up(&cluster).await
+        };
+        let id = tokio::select! {
+            id = meanwhile => id?,
+            ended = sql::run(&mut client, &["CREATE UNIQUE INDEX added ON t (n)"]) => bail!("{ended:?}"),
+        };
+
+        ends_with(&cluster, 0, &["restore", "start", &id, "--table", "d.t", "--as", "u"]).await?;
+        let create = sql::rows(&mut cluster.connect().await?, "SHOW CREATE TABLE d.u")
+            .await?
+            .concat()
+            .concat();
+        ensure!(create.contains("`kept`") && !create.contains("`added`"), "{create}");
+        Ok(())
+    }
+}

@@ -18,6 +18,7 @@ use shardline_model::{
     global_index::GlobalIndex,
     id::ShardId,
     reserved_names::{is_index_table, is_staged},
+    schema::SchemaObject,
 };
 use shardline_replicate::verify::{differing_column_expression, differing_members, differing_type};
 use shardline_router::clause::of_table::clause_text;
@@ -48,13 +49,15 @@ pub(super) async fn read(
             return Err(OperationError::precondition("columns", message)
                 .hint("retry when no schema change is running"));
         }
+        let create =
+            without_unfinished_keys(&schema.create, &table, [catalog, &source.meta.catalog()]);
         let unique = catalog.unique_global_indexes(table.id).map(AsRef::as_ref);
         let written = table.columns.iter().filter(|column| !column.generated);
         let mut entry = TableEntry {
             stopwords: Stopwords::read(server, &database, &name, &schema.create).await,
             database,
             name,
-            create: shardline_ddl::unique::shown(&schema.create, unique),
+            create: shardline_ddl::unique::shown(&create, unique),
             columns: written.map(|column| column.name.clone()).collect(),
             global_indexes: global_indexes(catalog, &table),
             ..TableEntry::default()
@@ -81,6 +84,17 @@ pub(super) async fn read(
         entries.push(entry);
     }
     Ok(entries)
+}
+
+/// One shard may already have a key or constraint that the rows of another will make fail.
+fn without_unfinished_keys(create: &str, table: &Table, catalogs: [&Catalog; 2]) -> String {
+    let object = SchemaObject::Table(table.database.clone(), table.name.clone());
+    let changes = catalogs.iter().flat_map(|it| it.schema_changes.values());
+    let in_place = changes.filter(|it| it.work.shadow.is_none() && it.objects.contains(&object));
+    let undos = in_place.filter_map(|it| it.work.back.as_deref());
+    undos.fold(create.to_owned(), |create, back| {
+        shardline_ddl::inverse::without_added_keys(&create, back)
+    })
 }
 
 /// A backup has one shard's definition of a table, to which a restore would convert the others' values.
