@@ -114,7 +114,10 @@ pub fn name(name: &str) -> String {
 /// Renders a canonical literal without quotes: dates bare, other text in hexadecimal.
 fn literal(text: &str) -> String {
     let Some(content) = text.strip_prefix('\'').and_then(|text| text.strip_suffix('\'')) else {
-        return text.to_owned();
+        return match text.strip_suffix('\'').and_then(|text| text.split_once("x'")) {
+            Some((introducer, digits)) => format!("{introducer}0x{digits}"),
+            None => text.to_owned(),
+        };
     };
     let bytes = content.as_bytes();
     if is_temporal(bytes) {

@@ -14,6 +14,7 @@ mod odd_names;
 mod recycle_bin;
 mod replaced;
 mod rotation;
+mod split_points;
 mod steering;
 mod tables;
 mod together;

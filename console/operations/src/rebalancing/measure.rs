@@ -254,7 +254,7 @@ async fn cut(
     let mut cuts: Vec<Key> = Vec::new();
     for row in server.rows(&sql).await? {
         let texts: Vec<&[u8]> = row.iter().filter_map(Option::as_deref).collect();
-        let key = key_of_texts(&group.key_types, &texts);
+        let key = split_key(group, &texts);
         // A split at the lower bound would create an empty range.
         cuts.extend(key.filter(|key| start.as_ref() != Some(key) && cuts.last() != Some(key)));
     }
@@ -301,11 +301,11 @@ async fn values(
         );
         for row in server.rows(&sql).await? {
             let texts: Vec<&[u8]> = row.iter().skip(1).filter_map(Option::as_deref).collect();
-            if let Some(key) = key_of_texts(&group.key_types, &texts) {
-                let is_piece = allow_split || map.values.is_empty() || rows.contains_key(&key);
-                *(if is_piece { rows.entry(key).or_default() } else { &mut others }) +=
-                    number(&text(&row, 0));
-            }
+            let listed = key_of_texts(&group.key_types, &texts).filter(|it| rows.contains_key(it));
+            let may_split = allow_split || map.values.is_empty();
+            let piece = listed.or_else(|| split_key(group, &texts).filter(|_| may_split));
+            *piece.map_or(&mut others, |key| rows.entry(key).or_default()) +=
+                number(&text(&row, 0));
         }
     }
     let mut pieces: Vec<KeySegment> = rows
@@ -323,6 +323,15 @@ async fn values(
         pieces.push(KeySegment { units, owner: shard, weight: on.weight(others) });
     }
     Ok(pieces)
+}
+
+/// Returns a row's key if it can be a new bound or list value. An invalid date cannot, nor a number
+/// that a plan file has no JSON for.
+fn split_key(group: &ColocationGroup, texts: &[&[u8]]) -> Option<Key> {
+    key_of_texts(&group.key_types, texts).filter(|key| {
+        group.key_types.iter().zip(key).all(|(key_type, part)| key_type.holds(part))
+            && serde_json::to_value(key).is_ok()
+    })
 }
 
 fn key_types(table: &Table) -> Result<Vec<shardline_model::key::KeyType>, OperationError> {
