@@ -53,6 +53,8 @@ pub struct Imports {
     control: Arc<ControlPlane>,
     monitoring: Arc<Monitoring>,
     importer: Arc<Importer>,
+    /// Held while an import takes the next id and adds its sharding rules.
+    starting: tokio::sync::Mutex<()>,
 }
 
 /// This process, as its importer sees it.
@@ -131,7 +133,7 @@ impl Imports {
     ) -> Self {
         let process = Box::new(Process { control: control.clone(), inside });
         let importer = Importer::new(control.meta.clone(), control.account.clone(), process);
-        Self { control, monitoring, importer }
+        Self { control, monitoring, importer, starting: Default::default() }
     }
 
     /// Drives imports and rehearses their statements, until `stop`.
@@ -300,6 +302,7 @@ impl Imports {
         }
         (settings.source.is_mariadb, settings.was_read_only) =
             (checked.is_mariadb, checked.is_read_only);
+        let _turn = self.starting.lock().await;
         let catalog = self.control.catalog();
         let all = Job::all(&catalog);
         let (ended, running): (Vec<_>, Vec<_>) =

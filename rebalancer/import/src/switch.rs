@@ -323,7 +323,7 @@ async fn refuse_open_alter(tracker: &Tracker) -> Result<()> {
     });
     open.map_or(Ok(()), |change| {
         Err(ImportError::Blocked(format!(
-            "job {} is altering an imported table; end it with `shardline rebalance finish` or `cancel`",
+            "job {} is altering an imported table; end it with `shardline rebalance finish` or `rollback`",
             change.job
         )))
     })
@@ -342,7 +342,10 @@ fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
     } else if force {
         return Ok(());
     } else if let Some(object) = objects.next() {
-        format!("{} {} is left out; change or drop it, or pass --force", object.kind, object.name)
+        format!(
+            "{} {} is left out; run `shardline import verify --repair`, change or drop it, or pass --force",
+            object.kind, object.name
+        )
     } else if let Some(rows) = job.verification.as_ref().map(|it| it.differing).filter(|it| *it > 0)
     {
         format!(

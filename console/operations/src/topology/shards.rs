@@ -145,8 +145,11 @@ impl Topology {
             return Err(OperationError::precondition("last_shard", message));
         }
         if let Err(error) = catalog.check(&Change::RemoveShard { id: shard.id }) {
-            return Err(OperationError::rejected(&(&error).into())
-                .hint(format!("drain it first: shardline shard drain {name}")));
+            let hint = match catalog.check_shard_not_moving(shard.id) {
+                Ok(()) => format!("drain it first: shardline shard drain {name}"),
+                Err(_) => "end the move first: shardline rebalance finish JOB".to_owned(),
+            };
+            return Err(OperationError::rejected(&(&error).into()).hint(hint));
         }
         if catalog.is_joining(shard.id) {
             return Ok(());

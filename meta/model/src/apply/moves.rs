@@ -282,7 +282,10 @@ impl Catalog {
     }
 
     /// Rejects removing a shard that is the source or target of a move or reshard.
-    pub(super) fn check_shard_not_moving(&self, shard: ShardId) -> Result<(), ChangeError> {
+    ///
+    /// # Errors
+    /// It is one.
+    pub fn check_shard_not_moving(&self, shard: ShardId) -> Result<(), ChangeError> {
         match self.moves.values().find(|one| one.from == shard || one.to == shard) {
             Some(one) => Err(ChangeError::ShardInUse {
                 shard,
