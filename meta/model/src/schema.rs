@@ -159,6 +159,13 @@ pub enum ApplyDetection {
     Again(Vec<u16>),
 }
 
+/// The session variables for an undo, which repeats parts of SHOW CREATE TABLE. The client's could give
+/// them another meaning, or reject them.
+pub const UNDO_SETTINGS: [(&str, &str); 2] = [
+    ("sql_mode", "'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"),
+    ("explicit_defaults_for_timestamp", "1"),
+];
+
 /// The session settings on which a schema change depends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaSettings {

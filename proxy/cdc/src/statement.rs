@@ -11,7 +11,7 @@ use shardline_binlog::{Family, encode};
 use shardline_model::{
     binlog::Logged,
     reserved_names::is_index_table,
-    schema::{SchemaChange, SchemaObject, SchemaSettings},
+    schema::{SchemaChange, SchemaObject, SchemaSettings, UNDO_SETTINGS},
 };
 use shardline_mysql::connection::text;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,8 +28,8 @@ const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 /// Bits of a query event's `flags2`.
 const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
 const MARIADB_EXPLICIT_DEFAULTS: u32 = 1 << 24;
-/// The id of `utf8mb4_0900_ai_ci`. Without it, a MySQL replica assumes the default of 5.7.
-const MYSQL_UTF8MB4: u16 = 255;
+const MARIADB_NO_CHECK_CONSTRAINTS: u32 = 1 << 15;
+const MARIADB_IF_EXISTS: u32 = 1 << 28;
 /// More than any server has.
 const LOCALES_MAX: u16 = 1_024;
 
@@ -54,6 +54,12 @@ struct Session {
     sql_mode: String,
     time_zone: String,
     explicit_defaults: bool,
+    checks_constraints: bool,
+    /// `sql_if_exists`.
+    if_exists: bool,
+    /// The status variable for the collation that a character set without `COLLATE` gets, if the
+    /// server has one. Without it, a replica assumes the defaults of older versions.
+    default_collations: Option<(u8, Vec<u8>)>,
     /// The collation ids of the client, the connection and the server.
     collations: [u16; 3],
     /// `auto_increment_increment` and `auto_increment_offset`.
@@ -82,8 +88,15 @@ impl Session {
         let named =
             |name: String| id(format!("CAST(collation_name AS BINARY) = CAST({name} AS BINARY)"));
         let client = hex(settings.client.as_bytes());
+        let family = primary.connection.family();
+        let own = match family {
+            Family::Mariadb => {
+                ["check_constraint_checks", "sql_if_exists"].map(variable).join(", ")
+            }
+            Family::Mysql => format!("1, 0, {}", named(variable("default_collation_for_utf8mb4"))),
+        };
         let sql = format!(
-            "SELECT {}, {}, {}, {}, {}, {}, {}, {}, {}, MICROSECOND(NOW(6))",
+            "SELECT {}, {}, {}, {}, {}, {}, {}, {}, {}, MICROSECOND(NOW(6)), {own}",
             variable("sql_mode"),
             variable("time_zone"),
             variable("explicit_defaults_for_timestamp"),
@@ -97,7 +110,7 @@ impl Session {
         let row = primary.run(&sql).await?.rows.pop().unwrap_or_default();
         // MariaDB lists its UCA 14 collations without ids.
         let mut collations = [3, 4, 5].map(|column| number(&row, column) as u16);
-        if collations.contains(&0) && primary.connection.family() == Family::Mariadb {
+        if collations.contains(&0) && family == Family::Mariadb {
             let names = [hex(settings.collation.as_bytes()), variable("collation_server")];
             for (id, name) in collations[1..].iter_mut().zip(names).filter(|(id, _)| **id == 0) {
                 let sql = format!(
@@ -107,11 +120,22 @@ impl Session {
                 *id = primary.run(&sql).await?.rows.first().map_or(0, |row| number(row, 0) as u16);
             }
         }
+        let default_collations = match family {
+            Family::Mariadb => {
+                let map = collation_map(primary, &variable("character_set_collations")).await?;
+                map.map(|it| (131, it))
+            }
+            Family::Mysql => Some((18, (number(&row, 12) as u16).to_le_bytes().to_vec())),
+        };
+        let is_on = |column: usize| matches!(text(&row, column).as_deref(), Some("1" | "ON"));
         let utf8mb4_general_ci = 45;
         Ok(Self {
             sql_mode: text(&row, 0).unwrap_or_default(),
             time_zone: text(&row, 1).unwrap_or_else(|| "SYSTEM".to_owned()),
-            explicit_defaults: matches!(text(&row, 2).as_deref(), Some("1" | "ON")),
+            explicit_defaults: is_on(2),
+            checks_constraints: is_on(10),
+            if_exists: is_on(11),
+            default_collations,
             collations: collations.map(|id| if id == 0 { utf8mb4_general_ci } else { id }),
             auto_increment: [6, 7].map(|column| number(&row, column) as u16),
             locale: locale_number(primary, &text(&row, 8).unwrap_or_default()).await?,
@@ -122,7 +146,10 @@ impl Session {
     /// Encodes the status variables of a query event. A replica checks no foreign keys, as for rows.
     fn encode(&self, family: Family, user: &str) -> Vec<u8> {
         let is_explicit = family == Family::Mariadb && self.explicit_defaults;
-        let flags = NO_FOREIGN_KEY_CHECKS | if is_explicit { MARIADB_EXPLICIT_DEFAULTS } else { 0 };
+        let flags = NO_FOREIGN_KEY_CHECKS
+            | if is_explicit { MARIADB_EXPLICIT_DEFAULTS } else { 0 }
+            | if self.checks_constraints { 0 } else { MARIADB_NO_CHECK_CONSTRAINTS }
+            | if self.if_exists { MARIADB_IF_EXISTS } else { 0 };
         let short = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
         let mut variables = vec![
             (0, flags.to_le_bytes().to_vec()),
@@ -139,12 +166,37 @@ impl Session {
         }
         if family == Family::Mysql {
             variables.push((16, vec![u8::from(self.explicit_defaults)]));
-            variables.push((18, MYSQL_UTF8MB4.to_le_bytes().to_vec()));
         }
         let code = if family == Family::Mysql { 13 } else { 128 };
         variables.push((code, self.microseconds.to_le_bytes()[..3].to_vec()));
+        // An older replica stops reading at this one.
+        variables.extend(self.default_collations.clone());
         variables.into_iter().flat_map(|(code, value)| [vec![code], value].concat()).collect()
     }
+}
+
+/// Encodes a value of MariaDB's `character_set_collations`: a count, and then the ids of each built-in
+/// default collation and its replacement. `None` if the server has no such variable.
+async fn collation_map(primary: &mut Primary, value: &str) -> Result<Option<Vec<u8>>, CdcError> {
+    if primary.run("SHOW VARIABLES LIKE 'character_set_collations'").await?.rows.is_empty() {
+        return Ok(None);
+    }
+    let mut defaults_with = async |value: &str| {
+        let sql = format!(
+            "SET character_set_collations = {value}; SELECT id FROM \
+             information_schema.collation_character_set_applicability WHERE is_default = 'Yes' \
+             ORDER BY character_set_name"
+        );
+        let rows = primary.run(&sql).await?.rows;
+        Ok::<_, CdcError>(Vec::from_iter(rows.iter().map(|row| number(row, 0) as u16)))
+    };
+    let pairs = defaults_with("''").await?.into_iter().zip(defaults_with(value).await?);
+    let mut pairs = Vec::from_iter(pairs.filter(|(built_in, own)| built_in != own));
+    // A replica searches them by their first id.
+    pairs.sort_unstable();
+    let ids =
+        pairs.iter().flat_map(|(built_in, own)| [built_in, own]).flat_map(|it| it.to_le_bytes());
+    Ok(Some(Vec::from_iter([pairs.len() as u8].into_iter().chain(ids))))
 }
 
 /// Finds a locale's number. No table lists them, but the variable accepts numbers too.
@@ -207,13 +259,9 @@ impl ClusterBinlog {
             )),
         };
         let (client, collation) = ("utf8mb4".to_owned(), "utf8mb4_general_ci".to_owned());
-        self.log(
-            id,
-            &logged,
-            &SchemaSettings { client, collation, ..work.settings.clone() },
-            objects,
-        )
-        .await
+        let mut settings = SchemaSettings { client, collation, ..work.settings.clone() };
+        settings.variables.extend(UNDO_SETTINGS.map(|(name, value)| (name.into(), value.into())));
+        self.log(id, &logged, &settings, objects).await
     }
 
     /// Writes a statement or incident, ordered with the changes of `objects`, or with all changes.

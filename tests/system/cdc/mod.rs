@@ -2,6 +2,7 @@
 
 mod changes;
 mod computed_values;
+mod definitions;
 mod readers;
 mod topology;
 

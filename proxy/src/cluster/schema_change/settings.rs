@@ -1,7 +1,7 @@
 //! Converts between session state and the settings stored with a schema change. No I/O.
 
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
-use shardline_model::schema::SchemaSettings;
+use shardline_model::schema::{SchemaSettings, UNDO_SETTINGS};
 use shardline_router::reserved::ROW_BY_ROW;
 
 /// Captures the session settings that a schema change depends on.
@@ -37,9 +37,9 @@ pub(super) fn state_for_definitions(settings: &SchemaSettings) -> SessionState {
 /// Gives any state the settings of [`state_for_definitions`].
 pub(crate) fn use_settings_for_definitions(state: &mut SessionState) {
     state.set_names(Names::utf8mb4());
-    let mode = SqlLiteral::from_trusted("'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'");
-    let _ = state.set_variable("sql_mode", mode);
-    let _ = state.set_variable("explicit_defaults_for_timestamp", SqlLiteral::integer(1));
+    for (name, value) in UNDO_SETTINGS {
+        let _ = state.set_variable(name, SqlLiteral::from_trusted(value));
+    }
 }
 
 /// Begins an undo statement that needs a `collation_connection`. Earlier releases see a comment.
