@@ -48,17 +48,10 @@ pub struct AlterDiff {
     pub only_speed: bool,
 }
 
-/// Compares two table definitions. `table` is the name to use in the reverting statement.
-pub fn difference(
-    table: &str,
-    before: &ShownTable<'_>,
-    after: &ShownTable<'_>,
-    is_mariadb: bool,
-) -> AlterDiff {
+/// Whether two definitions differ in non-unique indexes, and in nothing else.
+pub fn changes_only_speed(before: &ShownTable<'_>, after: &ShownTable<'_>) -> bool {
     let is_plain = |it: &Element| it.index().is_some_and(|index| index.kind == IndexKind::Plain);
-    let only_speed =
-        before.text != after.text && before.without(is_plain) == after.without(is_plain);
-    AlterDiff { back: back(table, before, after, is_mariadb), only_speed }
+    before.text != after.text && before.without(is_plain) == after.without(is_plain)
 }
 
 /// Returns `after` with the names that a server generates for new foreign keys in `table`, instead
@@ -102,7 +95,8 @@ fn replaceable_indexes(before: &ShownTable<'_>, after: &ShownTable<'_>) -> Vec<S
     old.iter().filter(is_replaceable).map(|key| key.line.clone()).collect()
 }
 
-fn back(
+/// Returns the statement that gives `table` its definition `before` again; `None` if none can.
+pub fn back(
     table: &str,
     before: &ShownTable<'_>,
     after: &ShownTable<'_>,
@@ -313,7 +307,11 @@ mod tests {
     fn check(from: &str, to: &str) -> AlterDiff {
         let after = BEFORE.replace(from, to);
         assert_ne!(after, BEFORE);
-        difference("`d`.`t`", &ShownTable::parse(BEFORE), &ShownTable::parse(&after), true)
+        let (before, after) = (ShownTable::parse(BEFORE), ShownTable::parse(&after));
+        AlterDiff {
+            back: back("`d`.`t`", &before, &after, true),
+            only_speed: changes_only_speed(&before, &after),
+        }
     }
 
     #[test]
@@ -374,6 +372,6 @@ mod tests {
         assert!(done.only_speed);
         assert_eq!(done.back.as_deref(), Some("ALTER TABLE `d`.`t` ADD KEY `i` (`b`)"));
         let same = ShownTable::parse(BEFORE);
-        assert!(!difference("t", &same, &same, true).only_speed);
+        assert!(!changes_only_speed(&same, &same));
     }
 }

@@ -215,7 +215,7 @@ pub struct TempTableSpec {
     pub has_periods: bool,
     /// Its generated columns are ordinary ones, whose values are fetched.
     pub is_materialized: bool,
-    /// Rows may get the default of a FLOAT column, which servers round in a copied definition.
+    /// The statement may use the default of a FLOAT column, which servers round in a copied definition.
     pub needs_float_default: bool,
     /// Invisible columns that hold each row's MATCH relevance.
     pub searches: Vec<String>,

@@ -39,7 +39,7 @@ mod slow {
         let replica = Replica::from_dump(cluster.sql_port(), &["d"], false).await?;
         let script = [
             "USE d",
-            r"CREATE TABLE t (id INT KEY, a VARCHAR(9) DEFAULT 'a\\b', at TIMESTAMP NOT NULL) SHARD BY HASH (id)",
+            r"CREATE TABLE t (id INT KEY, a VARCHAR(9) DEFAULT 'a\\b', at TIMESTAMP NOT NULL, f FLOAT DEFAULT 1.2345678) SHARD BY HASH (id)",
             "SET sql_mode = 'STRICT_ALL_TABLES,NO_BACKSLASH_ESCAPES', explicit_defaults_for_timestamp = 0",
             "ALTER TABLE t MODIFY a VARCHAR(90), MODIFY at TIMESTAMP NULL ASYNC",
         ];
@@ -47,6 +47,11 @@ mod slow {
         let job = cluster.catalog().await?.last_ids.job.to_string();
         ends_with(&cluster, 0, &["job", "wait", &job]).await?;
         ends_with(&cluster, 0, &["rebalance", "rollback", &job, "--yes"]).await?;
-        assert_same_columns(&mut client, &replica).await
+        assert_same_columns(&mut client, &replica).await?;
+
+        let mut own = replica.server.connect().await?;
+        sql::run(&mut own, &["INSERT INTO d.t (id, at) VALUES (1, NOW())"]).await?;
+        assert_eq!(sql::value(&mut own, "SELECT f * 1e0 FROM d.t").await?, "1.2345677614212036");
+        Ok(())
     }
 }

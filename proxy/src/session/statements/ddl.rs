@@ -23,6 +23,7 @@ pub(crate) mod global_index;
 mod dry_run;
 mod scratch_conflict;
 mod trial;
+mod undo;
 mod unsharded;
 mod values;
 

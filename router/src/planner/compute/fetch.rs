@@ -64,11 +64,11 @@ impl FetchBuilder<'_> {
                     .table
                     .generated_columns()
                     .any(|(column, _)| fetched.columns.iter().any(|it| it.name == column.name)),
-                needs_float_default: fetched.lock == Some(FetchLock::Update)
-                    && columns.iter().any(|it| {
-                        it.type_name() == "float"
-                            && it.default.as_ref().is_some_and(|it| it != "NULL" && it != "0")
-                    }),
+                needs_float_default: columns.iter().any(|it| {
+                    it.type_name() == "float"
+                        && it.default.as_ref().is_some_and(|it| it != "NULL" && it != "0")
+                }) && (fetched.lock == Some(FetchLock::Update)
+                    || self.input.sql.windows(7).any(|it| it.eq_ignore_ascii_case(b"DEFAULT"))),
                 searches: fetched.searches.iter().map(|one| one.column.clone()).collect(),
             },
             table: renamed.unwrap_or(real),

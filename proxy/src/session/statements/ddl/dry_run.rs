@@ -2,11 +2,13 @@
 //! new catalog entry and the rollback SQL, and catch invalid changes, before any real table
 //! changes.
 
-use super::foreign_keys::{self, ForeignKey};
+use super::{
+    foreign_keys::{self, ForeignKey},
+    undo::{undo_restores, with_exact_defaults},
+};
 use crate::cluster::schema_change::unlogged_settings::{
     check_utf8_alias, with_defaults, with_settings,
 };
-use crate::cluster::schema_change::use_settings_for_definitions;
 use crate::{
     cluster::{exact_definition, schema::Definition},
     error::{SqlError, failure::Failure},
@@ -22,7 +24,6 @@ use shardline_ddl::{
 use shardline_model::{
     catalog::{Catalog, Column},
     id::ShardId,
-    server_errors::is_transient,
     sql::quote_identifier,
 };
 use shardline_router::{lexer::SqlMode, plan::TableName, reserved::OWN_SCHEMA, stored_text};
@@ -140,11 +141,12 @@ pub(super) async fn dry_run_alter(
         let before = make_copy(exec, shard, table, &copy, sql).await?;
         run_ddl(exec, shard, &retargeted).await?;
         let (definition, keys, after) = read_copy(exec, shard, afterwards).await?;
-        let has_undo = !renames && undo_restores(exec, shard, &copy, (&before, &after)).await?;
-        Ok((definition, keys, before, after, has_undo))
+        let original = with_exact_defaults(exec, shard, table, &before).await?;
+        let has_undo = !renames && undo_restores(exec, shard, &copy, (&original, &after)).await?;
+        Ok((definition, keys, before, after, has_undo.then_some(original)))
     };
     let made = in_own_schema(exec, "TABLE", shard, &[&copy, &moved], made).await;
-    let (definition, keys, before, after, has_undo) =
+    let (definition, keys, before, after, restorable) =
         made.map_err(|failure| renamed(renamed(failure, &copy, table), &moved, now))?;
     if !catalog.has_all_details() {
         foreign_keys::check(&keys, catalog, afterwards, table)?;
@@ -152,10 +154,12 @@ pub(super) async fn dry_run_alter(
     let (old, new) = (ShownTable::parse(&before), ShownTable::parse(&after));
     let named = inverse::with_generated_names(&table.table, &copy.table, &old, &new);
     let name = crate::cluster::schema::full_name(table);
-    let mut difference =
-        inverse::difference(&name, &old, &ShownTable::parse(&named), exec.mode.is_mariadb());
+    let (named, is_mariadb) = (ShownTable::parse(&named), exec.mode.is_mariadb());
+    let back =
+        restorable.and_then(|it| inverse::back(&name, &ShownTable::parse(&it), &named, is_mariadb));
     // The table has no constraint that is named after the copy.
-    difference.back.take_if(|back| !has_undo || back.contains(&copy.table));
+    let back = back.filter(|back| !back.contains(&copy.table));
+    let mut difference = AlterDiff { back, only_speed: inverse::changes_only_speed(&old, &named) };
     if renames {
         let only = before == after;
         let back = format!(
@@ -166,36 +170,6 @@ pub(super) async fn dry_run_alter(
         difference = AlterDiff { back: only.then_some(back), only_speed: false };
     }
     Ok(AlterDryRun { definition, difference, texts: (before, after) })
-}
-
-/// Runs the undo of an ALTER on its copy. A server may reject it, or skip a clause that it takes for a no-op.
-async fn undo_restores(
-    exec: &mut Executor,
-    shard: ShardId,
-    copy: &TableName,
-    (before, after): (&str, &str),
-) -> Result<bool, Failure> {
-    let (old, new) = (ShownTable::parse(before), ShownTable::parse(after));
-    let name = crate::cluster::schema::full_name(copy);
-    let back = inverse::difference(&name, &old, &new, exec.mode.is_mariadb()).back;
-    let Some(back) = back.filter(|_| before != after) else { return Ok(before == after) };
-
-    let own = exec.state.clone();
-    use_settings_for_definitions(&mut exec.state);
-    let undone = run_ddl(exec, shard, back.as_bytes()).await;
-    exec.state = own;
-    let outcome = match undone {
-        Ok(()) => definition_text(exec, shard, copy).await?,
-        Err(Failure::Sql(error)) if error.is_from_server() && !is_transient(error.number) => {
-            error.message_text().to_string()
-        }
-        Err(failure) => return Err(failure),
-    };
-    let is_restored = inverse::is_restored(before, &outcome);
-    if !is_restored {
-        tracing::info!(before, back, outcome, "an ALTER TABLE has no exact undo");
-    }
-    Ok(is_restored)
 }
 
 /// Whether an ALTER TABLE takes time in proportion to the rows. It does if it builds an index, which
