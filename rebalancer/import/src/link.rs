@@ -161,7 +161,9 @@ impl Link {
         let catalog = tracker.importer.catalog();
         names.sort_by_key(|name| crate::check::is_colocated(&catalog, name));
         for name in names {
-            tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name).await?;
+            let create = tables::exact_definition(&mut self.origin, name).await?;
+            tables::define_table((&mut self.origin, &mut self.target), &self.dialect, name, create)
+                .await?;
         }
         self.import_accounts(tracker).await?;
         use ObjectKind::{Function, Procedure, View};

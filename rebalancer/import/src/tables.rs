@@ -318,14 +318,14 @@ pub(crate) async fn drop_table(target: &mut Server, name: &Name) -> Result<()> {
     }
 }
 
-/// Replaces a table of the target by an empty one with the origin's definition. Returns false if
-/// the origin has no such table.
+/// Replaces a table of the target by an empty one with the origin's [`exact_definition`]. Returns false
+/// if the origin has no such table.
 pub(crate) async fn define_table(
     (origin, target): (&mut Server, &mut Server),
     dialect: &Dialect,
     name: &Name,
+    create: Option<String>,
 ) -> Result<bool> {
-    let create = exact_definition(origin, name).await?;
     drop_table(target, name).await?;
     let Some(mut create) = create else { return Ok(false) };
     target.free_table_name(name).await?;

@@ -92,4 +92,67 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_the_old_server_gets_nothing_of_an_alter_that_is_undone() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let gate = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.gate (id INT KEY)",
+            "INSERT INTO shop.gate VALUES (1)",
+        ];
+        source.run(&gate).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
+        sql::run(&mut old, &["BEGIN", "SELECT * FROM shop.gate FOR UPDATE"]).await?;
+        let create = "CREATE TABLE shop.t (id INT KEY, n INT) SHARD BY HASH (id)";
+        sql::run(&mut client, &["UPDATE shop.gate SET id = 2", create]).await?;
+        let mut holder = cluster.connect_shard("s2").await?;
+        sql::run(&mut holder, &["BACKUP LOCK shop.t"]).await?;
+
+        let key = "SHOW INDEX FROM shop.t WHERE key_name = 'undone'";
+        let interrupt = async {
+            wait::until("one shard has the key", HANG, async || {
+                sql::value(&mut cluster.connect_shard("s1").await?, key).await
+            })
+            .await?;
+            sql::run(&mut old, &["COMMIT"]).await?;
+            wait::until("the import reaches the table", HANG, async || {
+                let status = import.ends_with(0, "status 1").await?;
+                ensure!(status.contains("a schema change is running"), "{status}");
+                Ok(())
+            })
+            .await?;
+            wait::until("the ALTER fails on the other shard, and is undone", HANG, async || {
+                let mut second = cluster.connect_shard("s2").await?;
+                let waiting =
+                    "SELECT id FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+                for id in sql::rows(&mut second, waiting).await?.concat() {
+                    sql::run(&mut second, &[format!("KILL QUERY {id}")]).await?;
+                }
+                ensure!(sql::rows(&mut cluster.connect_shard("s1").await?, key).await?.is_empty());
+                Ok(())
+            })
+            .await?;
+            sql::run(&mut holder, &["BACKUP UNLOCK"]).await
+        };
+        let (error, ()) = tokio::try_join!(
+            sql::error_of(&mut client, "ALTER TABLE shop.t ADD UNIQUE undone (id, n)"),
+            interrupt
+        )?;
+        assert_eq!(error, 1317);
+
+        sql::run(&mut client, &["INSERT INTO shop.t VALUES (1, 1)"]).await?;
+        wait::until("the old server follows", HANG, async || {
+            sql::value(&mut source.server.connect().await?, "SELECT n FROM shop.t").await
+        })
+        .await?;
+        assert!(sql::rows(&mut old, key).await?.is_empty());
+
+        sql::run(&mut old, &["ALTER TABLE shop.t ADD UNIQUE undone (n)"]).await?;
+        import.output("verify 1 --repair").await?;
+        assert!(sql::rows(&mut old, key).await?.is_empty(), "verification finds such a key too");
+        Ok(())
+    }
 }

@@ -10,15 +10,19 @@ use crate::{
     tracker::Tracker,
     writer,
 };
+use shardline_model::{import::Side, schema::SchemaObject};
 use shardline_replicate::{key::Key, verify::has_same_foreign_keys};
 use shardline_syntax::ddl::ShownTable;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The errors for a foreign key that does not match its parent's columns or keys.
 const MISMATCHED_KEY: [u16; 8] = [1005, 1215, 1822, 1824, 1825, 3734, 3780, 6125];
 
 /// The errors for a constraint's name that another table has. MariaDB reports 1005.
 const DUPLICATE_NAME: [u16; 2] = [1826, 3822];
+
+/// How often a definition is read while other schema changes begin.
+const READS_MAX: usize = 10;
 
 /// The outcome of creating tables.
 enum Defined {
@@ -110,8 +114,9 @@ impl Link {
         self.protect_direct_writes(tables, tracker).await?;
         self.follower.scan = None;
         // The old copies stay whole for as long as a new one is impossible.
+        let mut definitions = BTreeMap::new();
         for name in tables {
-            tables::exact_definition(&mut self.origin, name).await?;
+            definitions.insert(name, self.committed_definition(name, tracker).await?);
         }
         self.follower.changed.extend(tables.iter().cloned());
         tracker.job.checkpoint.has_stale_list = true;
@@ -126,7 +131,8 @@ impl Link {
         let mut present = BTreeSet::new();
         for name in tables {
             let sides = (&mut self.origin, &mut self.target);
-            match tables::define_table(sides, &self.dialect, &name).await {
+            let create = definitions.get(&name).cloned().flatten();
+            match tables::define_table(sides, &self.dialect, &name, create).await {
                 Err(error) if error.code().is_some_and(is_mismatch) => {
                     return Ok(Defined::Mismatch(name, error));
                 }
@@ -134,6 +140,33 @@ impl Link {
             }
         }
         Ok(Defined::Tables(present))
+    }
+
+    /// Reads a definition that no undo will change. The cluster shows one shard's, which may be ahead of the
+    /// others, and its binlog has nothing of an ALTER that fails.
+    async fn committed_definition(
+        &mut self,
+        name: &Name,
+        tracker: &Tracker,
+    ) -> Result<Option<String>> {
+        if self.origin.side == Side::Source {
+            return tables::exact_definition(&mut self.origin, name).await;
+        }
+        let object = SchemaObject::Table(name.0.clone(), name.1.clone());
+        for _ in 0..READS_MAX {
+            let before = tracker.importer.fresh_catalog().await?;
+            let mut in_place = before.schema_changes.values().filter(|it| it.work.shadow.is_none());
+            if in_place.any(|it| it.objects.contains(&object)) {
+                break;
+            }
+            let definition = tables::exact_definition(&mut self.origin, name).await?;
+            if tracker.importer.fresh_catalog().await?.last_ids.job == before.last_ids.job {
+                return Ok(definition);
+            }
+        }
+        Err(ImportError::Blocked(format!(
+            "{name} must be copied again, but a schema change is running; the import continues when that has ended"
+        )))
     }
 
     /// Returns a table's parents on the origin, its children on the target, and the tables that have the names

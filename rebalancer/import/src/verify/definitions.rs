@@ -34,6 +34,7 @@ impl Link {
             || differing_collation(wanted, found, are_alike).is_some()
             || !has_same_foreign_keys(&name.0, &wanted.create, &found.create)
             || missing_constraint(&wanted.create, &found.create).is_some()
+            || (!is_to_cluster && missing_constraint(&found.create, &wanted.create).is_some())
             || (has_same_family && differs_in_family(&wanted.create, &found.create))
             || (has_same_family && differing_members(wanted, found).is_some())
     }
