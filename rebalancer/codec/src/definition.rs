@@ -310,7 +310,10 @@ impl<Q: Query> Reader<'_, Q> {
         column: &ColumnSchema,
         count: usize,
     ) -> Result<Vec<Vec<u8>>, ReadError<Q::Error>> {
-        let probe = quote_qualified(self.database, "_shardline_members");
+        // A proxy reads the definition of a temporary table, which may be its client's probe.
+        let probe = ["_shardline_members", "_shardline_inner_members"]
+            [usize::from(self.name == "_shardline_members")];
+        let probe = quote_qualified(self.database, probe);
         let name = quote_identifier(&column.name);
         let copied =
             shown.columns.iter().filter(|it| it.name == column.name || shown.is_read(&it.name));

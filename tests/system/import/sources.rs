@@ -125,9 +125,11 @@ async fn a_second_cluster_follows_and_takes_over() -> Result<()> {
     let statements = [
         "CREATE USER follower IDENTIFIED BY 'far'",
         "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO follower",
-        "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, EXECUTE ON shop.* TO follower",
+        "GRANT SELECT, SHOW VIEW, TRIGGER, EVENT, EXECUTE, CREATE TEMPORARY TABLES ON shop.* TO follower",
         "CREATE DATABASE shop",
         "USE shop",
+        "CREATE TABLE big (id INT KEY, f FLOAT DEFAULT 1234567.8, s SET('a', 'why?'))",
+        "CREATE TABLE small (id INT KEY, e ENUM('a', 'why?'))",
     ];
     sql::run(&mut near, &statements).await?;
     checker::create_tables(&mut near).await?;
@@ -157,7 +159,11 @@ async fn a_second_cluster_follows_and_takes_over() -> Result<()> {
     compare(&mut near, &mut far, "shop").await?;
     first.stop().await?;
     ensure!(import.json("cutover 1 --old-server lost --yes").await?["state"] == "finished");
-    sql::run(&mut far, &[write]).await
+    sql::run(&mut far, &[write, "INSERT INTO shop.big (id, s) VALUES (1, 2)"]).await?;
+    ensure!(
+        sql::value(&mut far, "SELECT CONCAT(f * 1e0, s) FROM shop.big").await? == "1234567.75why?"
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

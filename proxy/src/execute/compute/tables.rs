@@ -335,10 +335,11 @@ impl ComputeConnection {
         let (full, shown) = (full_name(&fetch.table), self.definition(real).await?);
         let table = fetch.temp_table.of.as_ref().unwrap_or(&fetch.table);
         let shown = Box::pin(exact_definition::correct(self, table, shown)).await?;
-        self.run(
-            &definition::temporary(&shown, &full, &fetch.temp_table, fetch.locked).ok_or(why)?,
-        )
-        .await?;
+        // MySQL's DEFAULT() rejects the expression that protects a FLOAT default from later statements.
+        let mut spec = fetch.temp_table.clone();
+        spec.needs_float_default &= fetch.locked
+            || !(fetch.unique.is_empty() && fetch.unkeyed.is_empty() && spec.searches.is_empty());
+        self.run(&definition::temporary(&shown, &full, &spec, fetch.locked).ok_or(why)?).await?;
         match self.global_unique_key_clauses(fetch).strip_prefix(',') {
             Some(unique) => self.run(&format!("ALTER TABLE {full}{unique}")).await,
             None => Ok(()),

@@ -17,7 +17,7 @@ INSERT INTO xd (id) VALUES (5);
 UNLOCK TABLES;
 SELECT id, HEX(vb), HEX(fb), HEX(emoji), HEX(jp), HEX(l1), e + 0, f + 0e0, UNIX_TIMESTAMP(ts), called, HEX(slash), more, bits + 0 FROM xd ORDER BY id;
 SELECT * FROM xd_log ORDER BY id, what;
-SELECT a.id, DEFAULT(a.f) + 0e0 FROM xd a JOIN xd b ON a.id = b.id + 1 ORDER BY a.id;
+SELECT a.id, DEFAULT(a.f) + 0e0 FROM xd a JOIN xd_log b ON a.id = b.id AND b.what = 'i' ORDER BY a.id;
 CREATE TABLE xd_members (id INT NOT NULL PRIMARY KEY, slash VARCHAR(5) CHARACTER SET sjis DEFAULT x'5c', e ENUM('a', 'b😀', 'c\\d') CHARACTER SET utf8mb4, s SET('a', 'b😀', 'c\\d') CHARACTER SET utf8mb4 /*M! , b ENUM(x'ff', x'41fe') CHARACTER SET binary DEFAULT x'41fe', u UUID DEFAULT '11223344-5566-1788-99aa-bbccddeeff00', i INET6 DEFAULT '::1' */) /*!999999 SHARD BY HASH (id) */;
 CREATE TRIGGER xd_members_in BEFORE INSERT ON xd_members FOR EACH ROW INSERT INTO xd_log VALUES (NEW.id, 'm', CONCAT_WS(' ', HEX(NEW.slash), HEX(NEW.e), HEX(NEW.s) /*M! , HEX(NEW.b), HEX(NEW.u), NEW.u, HEX(CAST(NEW.u AS BINARY)), HEX(NEW.i), NEW.i */));
 INSERT INTO xd_members (id, e, s /*M! , b */) VALUES (1, 2, 6 /*M! , 1 */), (2, 1 + 2, 0 /*M! , DEFAULT */);
