@@ -46,7 +46,17 @@ pub enum Logged {
 /// Begins a statement with which a replica computes other rows than the cluster.
 const INEXACT: &[u8] = b"/* shardline: inexact on replicas */ ";
 
+/// Begins the message of an incident that concerns one table. A replica shows only 64 characters.
+pub fn incident_prefix(database: &str, table: &str) -> String {
+    format!("copy {database}.{table} from the cluster: ")
+}
+
 impl Logged {
+    /// Returns the incident after which a reader must copy a table again.
+    pub fn incident(database: &str, table: &str, reason: &str) -> Self {
+        Self::Incident(incident_prefix(database, table) + reason)
+    }
+
     /// Marks a statement with which a replica computes other rows. An incident event follows it.
     pub fn inexact(self) -> Self {
         let Self::Statement { sql, user } = self else { return self };

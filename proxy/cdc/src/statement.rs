@@ -232,31 +232,27 @@ impl ClusterBinlog {
         // A shadow table can be swapped in and out many times.
         let turn = work.shadow.as_ref().map(|_| change.since);
         let id = xxh3_64(format!("{} {turn:?}", change.id).as_bytes());
+        let incident = |action: &str| {
+            let table = change.objects.iter().find_map(|it| match it {
+                SchemaObject::Table(database, name) if !is_index_table(name) => {
+                    Some((&**database, &**name))
+                }
+                _ => None,
+            });
+            let (database, name) = table.unwrap_or_default();
+            Logged::incident(database, name, &format!("job {} {action}", change.job))
+        };
         if !is_revert {
             let Some(statement) = logged.inexact_statement() else {
                 return self.log(id, logged, &work.settings, objects).await;
             };
             self.log(id, &statement, &work.settings, objects.clone()).await?;
-            let table = change.objects.iter().find_map(|it| match it {
-                SchemaObject::Table(database, name) if !is_index_table(name) => {
-                    Some(format!("{database}.{name}"))
-                }
-                _ => None,
-            });
-            // A replica shows only the first 64 characters.
-            let incident = Logged::Incident(format!(
-                "copy {} from the cluster: job {} changed rows in a way that no event describes",
-                table.unwrap_or_default(),
-                change.job
-            ));
+            let incident = incident("changed rows in a way that no event describes");
             return self.log(!id, &incident, &work.settings, objects).await;
         }
         let logged = match &work.back {
             Some(sql) => Logged::Statement { sql: sql.clone().into_bytes(), user: String::new() },
-            None => Logged::Incident(format!(
-                "job {} reverted an ALTER TABLE that has no inverse; copy its table from the cluster",
-                change.job
-            )),
+            None => incident("reverted an ALTER TABLE that has no inverse"),
         };
         let (client, collation) = ("utf8mb4".to_owned(), "utf8mb4_general_ci".to_owned());
         let mut settings = SchemaSettings { client, collation, ..work.settings.clone() };

@@ -107,7 +107,11 @@ pub fn back(
     }
     let mut clauses: Vec<String> =
         only_in(after, before).into_iter().map(dropped).collect::<Option<_>>()?;
-    columns_back(&columns(before), &columns(after), &recoded_columns(before, after), &mut clauses)?;
+    // The undo itself would round these defaults.
+    let unrounded = before.float_defaults().filter(|(_, literal)| literal.contains('e'));
+    let mut restated = recoded_columns(before, after);
+    restated.extend(unrounded.map(|(name, _)| quote_identifier(name)));
+    columns_back(&columns(before), &columns(after), &restated, &mut clauses)?;
 
     // A server appends an index to those of its kind, so all later ones are added again too.
     let (missing, replaceable) = (only_in(before, after), replaceable_indexes(before, after));
@@ -246,11 +250,11 @@ fn dropped(element: &Element) -> Option<String> {
     Some(format!("DROP {kind} {}", quote_identifier(name)))
 }
 
-/// Adds the clauses that restore the columns; `None` if a column's data is lost.
+/// Adds the clauses that restore the changed and the `restated` columns; `None` if a column's data is lost.
 fn columns_back(
     before: &[(&str, &str)],
     after: &[(&str, &str)],
-    recoded: &[String],
+    restated: &[String],
     clauses: &mut Vec<String>,
 ) -> Option<()> {
     let in_after = |name: &str| after.iter().find(|(other, _)| *other == name);
@@ -283,7 +287,7 @@ fn columns_back(
     for (name, definition) in before {
         let now = in_after(name);
         let differs =
-            now.is_some_and(|(_, now)| now != definition || recoded.iter().any(|it| it == name));
+            now.is_some_and(|(_, now)| now != definition || restated.iter().any(|it| it == name));
         if differs || (moved && now.is_some()) {
             let mut clause = format!("MODIFY COLUMN {name}{definition}");
             if moved {

@@ -251,10 +251,20 @@ impl KeyChanges<'_> {
             true => has_timestamp,
             false => {
                 is_shortened(from, to)
+                    || merges_characters(from, to)
                     || !(keeps_values(from, to, self.is_strict) && self.keeps_nulls(from, to))
             }
         })
     }
+}
+
+/// Whether a conversion between the columns' character sets may give two characters the same code.
+fn merges_characters(from: &Column, to: &Column) -> bool {
+    const WITH_DUPLICATES: [&str; 7] =
+        ["armscii8", "big5", "cp932", "eucjpms", "sjis", "tis620", "ujis"];
+    let charsets =
+        [from, to].map(|it| it.collation.as_deref().and_then(|name| name.split('_').next()));
+    charsets[0] != charsets[1] && charsets.iter().flatten().any(|it| WITH_DUPLICATES.contains(it))
 }
 
 /// Returns the change that undoes a [`KeyChanges::renaming`]; `None` for any other change.

@@ -175,9 +175,11 @@ pub fn restore(
         back: Some("DO 0".to_owned()),
         told: ApplyDetection::Again(Vec::new()),
         changes: vec![change],
-        logged: Some(Logged::Incident(format!(
-            "table {full} was restored from the recycle bin; copy it from the cluster"
-        ))),
+        logged: Some(Logged::incident(
+            &target.database,
+            &target.table,
+            "it was restored from the recycle bin",
+        )),
         ..spec::of_table(&target, None, statement.as_bytes())
     };
     let table = trial.table(database, name).cloned();

@@ -95,7 +95,8 @@ impl Link {
                 wait = READ_WAIT;
                 continue;
             };
-            let Logged { start, changes, statement, end, unix_s: logged_s, landmark } = logged;
+            let Logged { start, changes, statement, incident, end, unix_s: logged_s, landmark } =
+                logged;
             if landmark.is_some() {
                 tracker.job.checkpoint.landmark = landmark;
             }
@@ -115,7 +116,7 @@ impl Link {
                     Some(query) => {
                         statement::effect(query, &tracker.job.settings.databases, self.folds_names)
                     }
-                    None => Effect::Unknown,
+                    None => self.unknown_effect(incident.as_deref(), &start, tracker).await?,
                 };
                 self.follower.has_current_accounts &= effect == Effect::Elsewhere;
                 self.apply_effect(effect, statement.as_ref(), (&start, end), tracker).await?;

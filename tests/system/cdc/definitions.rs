@@ -54,4 +54,40 @@ mod slow {
         assert_eq!(sql::value(&mut own, "SELECT f * 1e0 FROM d.t").await?, "1.2345677614212036");
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_unique_key_reaches_a_replica_only_if_it_holds() -> Result<()> {
+        let (cluster, mut client) = start(&["--shards", "2"], &[]).await?;
+        let replica = Replica::from_dump(cluster.sql_port(), &["d"], false).await?;
+        sql::run(
+            &mut client,
+            &["CREATE TABLE parent (id INT KEY) BROADCAST", "INSERT INTO parent VALUES (1)"],
+        )
+        .await?;
+        let mut own = replica.server.connect().await?;
+        // MySQL cannot undo a key that may replace the index of a foreign key.
+        for (table, more) in [
+            ("a", "f FLOAT DEFAULT 1.2345678"),
+            ("b", "KEY own (p), FOREIGN KEY (p) REFERENCES parent (id)"),
+        ] {
+            let script = [
+                format!(
+                    "CREATE TABLE {table} (id INT KEY, p INT, k INT, {more}) SHARD BY HASH (id)"
+                ),
+                format!("INSERT INTO {table} (id, p, k) VALUES (1, 1, 1), (2, 1, 2), (3, 1, 1)"),
+            ];
+            sql::run(&mut client, &script).await?;
+            let add = format!("ALTER TABLE {table} ADD UNIQUE added (p, k)");
+            let key = format!("SHOW INDEX FROM d.{table} WHERE key_name = 'added'");
+            assert_eq!(sql::error_of(&mut client, &add).await?, 1062);
+            replica.compare(&mut client, "d").await?;
+            assert!(sql::rows(&mut client, &key).await?.is_empty(), "{table}");
+            assert!(sql::rows(&mut own, &key).await?.is_empty(), "{table}");
+
+            sql::run(&mut client, &[format!("DELETE FROM {table} WHERE id = 3"), add]).await?;
+            replica.compare(&mut client, "d").await?;
+            assert_eq!(sql::rows(&mut own, &key).await?[0][1], "0", "{table}");
+        }
+        Ok(())
+    }
 }

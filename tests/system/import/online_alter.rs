@@ -94,6 +94,40 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn the_old_server_gets_the_values_from_before_a_reverted_alter() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT KEY, v VARCHAR(9) CHARSET sjis, n INT DEFAULT 9) COMMENT 'shardline: hash(id)'",
+            "INSERT INTO shop.t VALUES (1, _sjis 0x5C815F, 1)",
+        ];
+        source.run(&schema).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let (mut client, dir) = (cluster.connect().await?, cluster.dir().display().to_string());
+
+        for (id, clause) in
+            [(2, "CONVERT TO CHARACTER SET utf8mb4"), (3, "DROP n, ADD n INT DEFAULT 9")]
+        {
+            sql::run(&mut client, &[format!("ALTER TABLE shop.t {clause} ASYNC")]).await?;
+            let job = cluster.catalog().await?.last_ids.job.to_string();
+            for words in [&["job", "wait", &job][..], &["rebalance", "rollback", &job, "--yes"]] {
+                let output = run_shardline([words, &["--dir", &dir]].concat()).await?;
+                ensure!(output.status.success(), "{output:?}");
+            }
+            sql::run(&mut client, &[format!("INSERT INTO shop.t (id) VALUES ({id})")]).await?;
+            let query = format!(
+                "SELECT CONCAT(HEX(a.v), ':', a.n) FROM shop.t a, shop.t b WHERE a.id = 1 AND b.id = {id}"
+            );
+            let found = wait::until("the old server follows", HANG, async || {
+                sql::value(&mut source.server.connect().await?, &query).await
+            });
+            assert_eq!(found.await?, "5C815F:1", "{clause}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_the_old_server_gets_nothing_of_an_alter_that_is_undone() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         let gate = [

@@ -31,6 +31,8 @@ pub(super) struct Logged {
     pub(super) changes: Vec<Change>,
     /// A statement instead of changes; the inner `None` is an unknown change.
     pub(super) statement: Option<Option<Query>>,
+    /// The message of the incident event that reports that unknown change.
+    pub(super) incident: Option<String>,
     /// Where its transaction ends, if this is the last part.
     pub(super) end: Option<Position>,
     /// When it was logged; `None` for a heartbeat.
@@ -156,6 +158,7 @@ impl Sequencer {
             start,
             changes: Vec::new(),
             statement,
+            incident: None,
             end: end.map(|_| self.position.clone()),
             landmark: self.landmark.take(),
             unix_s: None,
@@ -225,9 +228,10 @@ impl Sequencer {
             DecodeError::Unsupported { event: "EXECUTE_LOAD_QUERY", .. } => {
                 self.emit(Some(None), None)
             }
-            DecodeError::Incident { .. } => {
+            DecodeError::Incident { message, .. } => {
                 self.collector.abandon();
-                self.emit(Some(None), Some(end));
+                let item = Logged { incident: Some(message), ..self.item(Some(None), Some(end)) };
+                self.ready.push((item, 0));
             }
             DecodeError::Unsupported { .. } => {
                 return Err(Error::Binlog(format!(

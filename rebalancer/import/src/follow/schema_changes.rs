@@ -13,7 +13,7 @@ use crate::{
     tracker::Tracker,
 };
 use shardline_binlog::control::Query;
-use shardline_model::import::Side;
+use shardline_model::{binlog::incident_prefix, import::Side};
 use shardline_replicate::logged;
 use shardline_syntax::ddl::ShownTable;
 use std::time::Duration;
@@ -97,15 +97,7 @@ impl Link {
                 (tracker.job.checkpoint.has_stale_list, tracker.job.checkpoint.is_suspect) =
                     (true, true);
             }
-            Effect::Unknown => {
-                (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true);
-                if query.is_none() {
-                    let changed = self.with_other_definitions(at, tracker).await?;
-                    if !changed.is_empty() {
-                        return self.copy_anew(&changed, tracker).await;
-                    }
-                }
-            }
+            Effect::Unknown => (checkpoint.has_stale_list, checkpoint.is_suspect) = (true, true),
         }
         end.into_iter().for_each(|position| tracker.job.checkpoint.advance(position));
         match tracker.job.checkpoint.schema_before.take() {
@@ -114,29 +106,31 @@ impl Link {
         }
     }
 
-    /// Returns the tables whose definitions differ between the sides, unless they were copied after `at`. An
-    /// incident may stand for a schema change, such as the revert of an online ALTER, and rows are applied by position.
-    async fn with_other_definitions(
+    /// Finds the tables to copy after an unknown change at `at`: the one that its incident names, and those
+    /// whose definitions differ, since rows are applied by position. Others are verified.
+    pub(super) async fn unknown_effect(
         &mut self,
+        incident: Option<&str>,
         at: &Position,
         tracker: &Tracker,
-    ) -> Result<Vec<Name>> {
+    ) -> Result<Effect> {
         let mut changed = Vec::new();
         for Listed { name, .. } in self.origin.tables(&tracker.job.settings.databases).await? {
             if tracker.job.checkpoint.is_copied(&name, at) {
                 continue;
             }
+            let is_named =
+                incident.is_some_and(|it| it.starts_with(&incident_prefix(&name.0, &name.1)));
             let wanted = self.origin.visible_schema(&name).await?;
             let both = wanted.zip(self.target.visible_schema(&name).await?);
-            if both.is_none_or(|(wanted, found)| {
-                self.definitions_differ(&name, &wanted, &found)
-                    || (!self.has_other_version()
-                        && has_other_options(&wanted.create, &found.create))
-            }) {
+            if is_named
+                || both
+                    .is_none_or(|(wanted, found)| self.definitions_differ(&name, &wanted, &found))
+            {
                 changed.push(name);
             }
         }
-        Ok(changed)
+        Ok(if changed.is_empty() { Effect::Unknown } else { Effect::Copy(changed) })
     }
 
     /// Has views and sequences created again if a rename involves one. Each name may then belong to
@@ -228,19 +222,4 @@ impl Link {
             done => done.map(|()| true),
         }
     }
-}
-
-/// Whether the options of two tables, or of their keys, differ. Verification accepts that.
-fn has_other_options(wanted: &str, found: &str) -> bool {
-    let [wanted, found] = [wanted, found].map(ShownTable::parse);
-    let options = |table: &ShownTable<'_>| {
-        let options = table.options.iter().filter(|it| it.name != "AUTO_INCREMENT");
-        Vec::from_iter(options.map(|it| (it.name.clone(), it.value.clone())))
-    };
-    let keys = found.keys();
-    options(&wanted) != options(&found)
-        || wanted
-            .keys()
-            .iter()
-            .any(|key| keys.iter().any(|it| it.name == key.name && it.line != key.line))
 }

@@ -47,6 +47,7 @@ pub(super) struct Additions<'a> {
     /// What the cluster binlog gets.
     pub(super) logged: Option<Logged>,
     /// Global indexes, by table and name, to backfill if the statement runs in place and can be undone.
+    /// Otherwise they may still fail, so the cluster binlog gets only the statement itself.
     pub(super) backfills: &'a [(&'a TableName, &'a str)],
 }
 
@@ -104,12 +105,18 @@ impl Session {
             }
             let wanted = match prepared? {
                 PreparedDdl::Change(mut wanted) => {
-                    if wanted.back.is_some() && wanted.shadow.is_none() {
-                        for (table, index) in *backfills {
+                    let mut logged = logged.clone();
+                    for (table, index) in *backfills {
+                        if wanted.back.is_some() && wanted.shadow.is_none() {
                             index_change::attach_backfill(&mut wanted, &catalog, table, index)?;
+                        } else {
+                            logged = shardline_ddl::logged::of_table(
+                                table,
+                                &String::from_utf8_lossy(&ddl.sql),
+                            );
                         }
                     }
-                    SchemaChangeSpec { logged: logged.clone(), ..*wanted }
+                    SchemaChangeSpec { logged, ..*wanted }
                 }
                 PreparedDdl::Answered => return Ok(()),
                 PreparedDdl::Unique(table, keys) => {

@@ -202,10 +202,11 @@ async fn register_one(
         back: Some(NOTHING.into()),
         told: ApplyDetection::Again(vec![number::TABLE_EXISTS]),
         changes: vec![change],
-        logged: Some(Logged::Incident(format!(
-            "{} already existed on a shard; copy it from the cluster",
-            full_name(name)
-        ))),
+        logged: Some(Logged::incident(
+            &name.database,
+            &name.table,
+            "it already existed on a shard",
+        )),
         ..prepare::of_table(name, None, sql.as_bytes())
     };
     let mut state = SessionState::new(Names::utf8mb4(), Some(database));

@@ -31,17 +31,32 @@ impl Session {
         keys: &[Key],
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let mut indexes = Vec::new();
+        let (mut indexes, mut local_keys) = (Vec::new(), Vec::new());
         let built = async {
             for key in keys {
                 indexes.push((self.add_empty_index(name, key, deadline).await?, key));
             }
-            self.build_indexes(name, &indexes, deadline).await
+            self.build_indexes(name, &indexes, &mut local_keys, deadline).await
         };
         let built = built.await;
         for (_, key) in indexes.iter().filter(|_| built.is_err()) {
             self.exec.registration.kill.rearm();
             self.apply_until_done(|catalog| dropped(catalog, name, &key.name), deadline).await?;
+        }
+        for key in local_keys.iter().filter(|_| built.is_err()) {
+            let clause = format!("DROP INDEX {}", quote_identifier(key));
+            let logged =
+                logged::of_table(name, &format!("ALTER TABLE {} {clause}", full_name(name)));
+            // A foreign key needs one that has replaced its own index.
+            if let Err(error) =
+                self.alter_with(name, &clause, Additions { logged, backfills: &[] }, deadline).await
+            {
+                tracing::warn!(
+                    key,
+                    ?error,
+                    "keeping the shards' key of a global index that failed"
+                );
+            }
         }
         built
     }
@@ -93,24 +108,34 @@ impl Session {
     }
 
     /// Adds the local indexes with which each shard finds its own rows, and backfills the global ones.
-    /// Both are one schema change, so that another proxy can complete it or roll it back.
+    /// If it can be undone, both are one schema change, so that another proxy can complete it or roll it
+    /// back. `local_keys` gets the names of the local indexes that stay if a later backfill fails.
     async fn build_indexes(
         &mut self,
         table: &TableName,
         indexes: &[(GlobalIndex, &Key)],
+        local_keys: &mut Vec<String>,
         deadline: Instant,
     ) -> Result<(), Failure> {
-        let (mut local, mut shown) = (Vec::new(), Vec::new());
+        let (mut local, mut shown, mut names, mut made_unique) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (index, key) in indexes {
             if self.shards_key(table, index).await?.is_some_and(|plain| plain.parts == key.parts) {
                 continue;
             }
             let line =
                 unique::plain_line(index, Some(key.line.as_str()).filter(|line| !line.is_empty()));
-            shown.push(match index.unique {
+            let add = match index.unique {
                 true => format!("ADD {}", unique::shown_line(index, Some(&line))),
                 false => format!("ADD {line}"),
-            });
+            };
+            made_unique.extend(
+                index
+                    .unique
+                    .then(|| format!("DROP INDEX {}, {add}", quote_identifier(&index.name))),
+            );
+            shown.push(add);
+            names.push(index.name.clone());
             local.push(format!("ADD {line}"));
         }
         let backfills = Vec::from_iter(indexes.iter().map(|(_, key)| (table, key.name.as_str())));
@@ -119,15 +144,23 @@ impl Session {
             let additions =
                 Additions { logged: logged::of_table(table, &sql), backfills: &backfills };
             self.alter_with(table, &local.join(", "), additions, deadline).await?;
+            *local_keys = names;
         }
-        for (_, name) in backfills {
+        for (at, (_, name)) in backfills.iter().enumerate() {
             let catalog = self.exec.catalog();
             let found = catalog.table(&table.database, &table.table);
             let index = found.and_then(|found| catalog.global_index(found, name));
             let is_filled = index.is_some_and(|index| !index.filling);
             drop(catalog);
             if !is_filled {
-                self.apply_until_done(|catalog| filled(catalog, table, name), deadline).await?;
+                // So far, the cluster binlog has only the local indexes.
+                let sql = format!("ALTER TABLE {} {}", full_name(table), made_unique.join(", "));
+                let is_due = at + 1 == backfills.len() && !made_unique.is_empty();
+                let logged = logged::of_table(table, &sql).filter(|_| is_due);
+                let fill = |catalog: &Catalog| {
+                    Ok(SchemaChangeSpec { logged: logged.clone(), ..filled(catalog, table, name)? })
+                };
+                self.apply_until_done(fill, deadline).await?;
             }
         }
         Ok(())
