@@ -47,6 +47,8 @@ struct Open {
     changes: Vec<Change>,
     /// Each savepoint's name and the number of changes before it.
     savepoints: Vec<(Bytes, usize)>,
+    /// The number of changes before those of unowned rows. A server logs no savepoint before the first change.
+    owned_changes: usize,
     /// The rows events of the tables in `_shardline` that classify it.
     own: Vec<Rows>,
     /// Whether a data move, or the repair of a broadcast copy, has written it.
@@ -129,6 +131,7 @@ impl Parser {
             bytes: 0,
             changes: Vec::new(),
             savepoints: Vec::new(),
+            owned_changes: 0,
             own: Vec::new(),
             is_moved: false,
             is_cleanup: false,
@@ -178,6 +181,14 @@ impl Parser {
         } else if query.is("COMMIT") || open.is_standalone {
             return self.end(false);
         } else if let Some(name) = after("SAVEPOINT ") {
+            let [begin, end] = mark::UNOWNED_SAVEPOINTS.map(str::as_bytes);
+            // The session's mode decides on the quotes.
+            let bare = name.get(1..name.len().saturating_sub(1)).unwrap_or_default();
+            if bare == begin || name == begin {
+                open.owned_changes = open.changes.len();
+            } else if bare == end || name == end {
+                open.changes.truncate(open.owned_changes);
+            }
             open.savepoints.push((name, open.changes.len()));
             // One that has a time zone applies to the rows that follow.
             let variables = query.expression_variables();

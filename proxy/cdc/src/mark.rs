@@ -15,6 +15,9 @@ use shardline_model::{id::ShardId, schema::SchemaObject};
 
 /// The table in `_shardline`.
 pub const TABLE: &str = "binlog_mark";
+/// The savepoints before and after a client's transaction removes a move's unowned copies of its rows.
+/// The changes between them are not the client's.
+pub const UNOWNED_SAVEPOINTS: [&str; 2] = ["_shardline_unowned_begin", "_shardline_unowned_end"];
 
 /// Creates the table. `start` is the GTID state from which the shard belongs to the binlog `stream`.
 pub(crate) const CREATE: &str = "CREATE TABLE IF NOT EXISTS _shardline.binlog_mark (\

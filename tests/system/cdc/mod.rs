@@ -3,6 +3,7 @@
 mod changes;
 mod computed_values;
 mod definitions;
+mod moved_rows;
 mod readers;
 mod topology;
 

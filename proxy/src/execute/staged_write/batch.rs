@@ -1,6 +1,7 @@
 //! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
 use crate::{cluster::schema::full_name, error::SqlError};
+use shardline_cdc::mark::UNOWNED_SAVEPOINTS;
 use shardline_codec::{push_hex, set_equals};
 use shardline_model::sql::{FLOAT_NEGATIVE_ZERO, quote_identifier};
 use shardline_router::plan::{ColumnCodec, ExactMatch, FetchColumn, KeyColumn, RowDelta};
@@ -28,6 +29,8 @@ pub(super) struct Batch {
     pub(super) replaces: bool,
     /// Whether the server generates the id of a row.
     pub(super) generates_id: bool,
+    /// Whether the server would log other old values of generated columns than the rows have.
+    pub(super) omits_old_values: bool,
     /// The condition for the existing rows, if [`Self::push_key`] is used.
     pub(super) keys: Vec<u8>,
 }
@@ -90,11 +93,12 @@ impl Batch {
         Ok(())
     }
 
-    /// The statement that deletes the rows to overwrite, if they have [`Self::keys`]. MariaDB's REPLACE
-    /// keeps a generated value that differs only by its time zone.
-    pub(super) fn delete_copies(&self, outcome: &RowDelta) -> Option<Vec<u8>> {
-        let head = || format!("DELETE FROM {} WHERE ", full_name(&outcome.table));
-        (self.replaces && !self.keys.is_empty()).then(|| [head().as_bytes(), &self.keys].concat())
+    /// The statements that remove the copies which its rows would overwrite, so that those are logged as
+    /// inserts. The first write locks each key, even if a move has yet to insert its copy.
+    pub(super) fn remove_copies(&self, outcome: &RowDelta) -> [Vec<u8>; 4] {
+        let [begin, end] = UNOWNED_SAVEPOINTS.map(|name| format!("SAVEPOINT {name}").into_bytes());
+        let delete = format!("DELETE FROM {} WHERE ", full_name(&outcome.table));
+        [begin, self.sql.clone(), [delete.as_bytes(), &self.keys].concat(), end]
     }
 
     /// Whether the batch has reached its row limit.

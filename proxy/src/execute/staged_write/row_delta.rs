@@ -190,7 +190,8 @@ impl Executor {
                 batch.generates_id |= generates_id;
                 let before = batch.sql.len();
                 batch.push(step, outcome, &mut values.iter().copied())?;
-                if omits_old_values && (replaces || step != RowChangeKind::New) {
+                batch.omits_old_values = omits_old_values;
+                if replaces || (omits_old_values && step != RowChangeKind::New) {
                     batch.push_key(step, outcome, &values)?;
                 }
                 bytes += batch.sql.len() - before;
@@ -268,24 +269,28 @@ impl Executor {
             return Ok(None);
         }
         let generates_id = batches.values().any(|batch| batch.generates_id);
-        let replaces = batches.values().any(|batch| batch.replaces);
         let mut expected = Vec::with_capacity(batches.len());
-        let (mut parts, mut deletes) = (Vec::with_capacity(batches.len()), Vec::new());
+        let mut parts = Vec::with_capacity(batches.len());
+        let mut removals: [Vec<ShardStatement>; 4] = Default::default();
         for (shard, batch) in batches {
             self.written.note(shard, writing.note)?;
-            if !batch.keys.is_empty() {
+            if batch.omits_old_values && !batch.keys.is_empty() {
                 let keys = String::from_utf8(batch.keys.clone()).ok();
                 self.written.add_replaced(
                     shard,
                     &ReplacedRows::new(outcome.table.clone(), keys, &self.state),
                 );
             }
-            deletes.extend(batch.delete_copies(outcome).map(|sql| ShardStatement { shard, sql }));
+            if batch.replaces {
+                for (all, sql) in removals.iter_mut().zip(batch.remove_copies(outcome)) {
+                    all.push(ShardStatement { shard, sql });
+                }
+            }
             expected.push(batch.rows);
             parts.push(ShardStatement { shard, sql: batch.finish(step, outcome) });
         }
-        if !deletes.is_empty() {
-            let write = Write::of_rows(deletes);
+        for statements in removals.into_iter().filter(|it| !it.is_empty()) {
+            let write = Write::of_rows(statements);
             Box::pin(self.write_parts(&write, |shard| writing.steps.undone(shard))).await?;
             writing.steps.wrote(&write);
         }
@@ -307,7 +312,7 @@ impl Executor {
         };
         // A system-versioned table may report one extra affected row per update.
         let versioned = "TABLES WHERE TABLE_TYPE = 'SYSTEM VERSIONED'";
-        let as_expected = is_each(each + u64::from(replaces))
+        let as_expected = is_each(each)
             || step == RowChangeKind::Changed
                 && is_each(each + 1)
                 && self.is_listed(outcome, versioned, ["TABLE_SCHEMA", "TABLE_NAME"]).await?;
