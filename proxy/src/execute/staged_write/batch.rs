@@ -103,7 +103,7 @@ impl Batch {
 
     /// Whether the batch has reached its row limit.
     pub(super) fn is_full(&self, step: RowChangeKind) -> bool {
-        step == RowChangeKind::Gone && self.rows >= DELETED_MAX
+        (step == RowChangeKind::Gone || self.replaces) && self.rows >= DELETED_MAX
     }
 
     /// Returns the complete statement.
