@@ -14,6 +14,8 @@ pub(crate) enum Precision {
     Coarse,
     /// Strings are equal except for case and trailing spaces.
     Folded,
+    /// Only the same bytes are equal, so values that are equal here are in any collation.
+    Exact,
 }
 
 /// The primary and unique keys of one table.
@@ -51,8 +53,10 @@ impl<'t> TableKeys<'t> {
                 match row.get(*at)?.as_ref()? {
                     Value::Null => return None,
                     Value::Bytes(text) if self.table.columns[*at].charset != Some(BINARY) => {
-                        if precision == Precision::Folded {
-                            folded(text).hash(&mut hasher);
+                        match precision {
+                            Precision::Coarse => {}
+                            Precision::Folded => folded(text).hash(&mut hasher),
+                            Precision::Exact => text.hash(&mut hasher),
                         }
                     }
                     value => value.hash_bits(&mut hasher),

@@ -31,15 +31,19 @@ impl Order {
                 }
             }
         }
-        // Everything has been read, so the conflicts are false: keys differ only in case.
+        // Everything has been read, so some conflict is false: keys differ only in case, or a
+        // statement ran beside its table's transactions, as an index build does.
         let is_settled = (0..self.lanes.len()).filter_map(|lane| self.front(lane)).all(|front| {
             fronts.contains(&front)
                 && self.lanes[front.0].slot(front.1).round + 1 < self.ended_round
         });
-        commits
-            .into_iter()
-            .chain(fronts.iter().copied())
-            .find(|it| is_settled && self.unit(*it).is_some())
+        if !is_settled {
+            return None;
+        }
+        let exact = commits.iter().find(|it| self.may_pass(**it, false, catalog, Precision::Exact));
+        exact
+            .or_else(|| commits.iter().chain(&fronts).find(|it| self.unit(**it).is_some()))
+            .copied()
     }
 
     /// Returns the first slots of the lanes that wait, directly or not, for no incomplete unit.
@@ -71,9 +75,20 @@ impl Order {
         let passes = |own_place: Place| {
             let own =
                 if matches!(item(place), Item::Barrier(_)) { item(place) } else { item(own_place) };
+            let passes_any_branch = match own {
+                // A cutover waits only for the branches of the old owners.
+                Item::Barrier(Barrier { action: None, .. }) => own_place == place,
+                // A statement without objects, such as a routine's, waits for no transaction.
+                Item::Barrier(barrier) => {
+                    barrier.objects.is_empty() || precision == Precision::Exact
+                }
+                _ => false,
+            };
             self.lanes[own_place.0].pending(own_place.1).all(|(_, earlier)| {
-                (passes_commits || matches!(earlier.item, Item::Branch(..)))
-                    && !conflicts(own, &earlier.item, catalog, precision)
+                let is_branch = matches!(earlier.item, Item::Branch(..));
+                (is_branch && passes_any_branch)
+                    || ((is_branch || passes_commits)
+                        && !conflicts(own, &earlier.item, catalog, precision))
             })
         };
         self.unit(place).is_some_and(|places| places.into_iter().all(passes))

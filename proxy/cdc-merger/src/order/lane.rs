@@ -21,7 +21,7 @@ const SLOT_BYTES: usize = 256;
 pub(super) struct Part {
     pub(super) changes: Vec<Change>,
     /// Its key hashes at each precision. Only a cycle needs them.
-    keys: [OnceCell<HashSet<u64>>; 2],
+    keys: [OnceCell<HashSet<u64>>; 3],
 }
 
 impl Part {

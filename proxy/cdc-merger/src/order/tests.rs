@@ -11,6 +11,7 @@ use shardline_binlog::{
     header::EventFlags,
 };
 use shardline_cdc::{checkpoint::ShardProgress, mark::Barrier};
+use shardline_model::schema::SchemaObject;
 use std::collections::{BTreeMap, BTreeSet};
 
 const SHARDS: usize = 3;
@@ -54,6 +55,8 @@ struct Cluster {
     running: Vec<Running>,
     history: BTreeMap<u8, Vec<u32>>,
     sizes: BTreeMap<u32, usize>,
+    /// The number of statements that were logged.
+    statements: u64,
 }
 
 impl Cluster {
@@ -108,6 +111,19 @@ impl Cluster {
         }
     }
 
+    /// Logs a schema change that waits for no transaction: of a stored program, or of an index of the table.
+    fn log_statement(&mut self, is_of_table: bool) {
+        self.statements += 1;
+        let after = Vec::from_iter((0..SHARDS).map(|shard| self.mark(shard, None)));
+        let objects =
+            Vec::from_iter(is_of_table.then(|| SchemaObject::Table("d".into(), "t".into())));
+        let action = Some((self.statements, Action::Incident(String::new())));
+        let barrier = Barrier { stream: 1, after, objects, action };
+        for shard in 0..SHARDS {
+            self.mark(shard, Some(barrier.clone()));
+        }
+    }
+
     /// Moves a row to the next shard. A cutover waits for the transactions that have yet to commit
     /// the row locally, writes its mark, and then waits for the source's in-doubt branches.
     fn cut_over(&mut self, row: u8) {
@@ -138,6 +154,7 @@ fn history(steps: &[(u8, Vec<u8>)]) -> Cluster {
             1..=9 if !cluster.running.is_empty() => {
                 cluster.advance(usize::from(rows[0]) % cluster.running.len(), *choice == 1);
             }
+            16 => cluster.log_statement(rows[0] % 2 == 0),
             _ => cluster.begin(txn, rows.clone()),
         }
     }
@@ -158,6 +175,17 @@ fn merge(cluster: &Cluster, reads: &[usize]) -> Vec<Vec<(u8, u32)>> {
     let mut order =
         open(Progress { shards: (0..SHARDS).map(lane).collect(), ..Default::default() });
     let (mut positions, mut merged) = ([0; SHARDS], Vec::new());
+    let mut statements = 0;
+    let mut drain = |order: &mut Order| {
+        while let Some((_, output)) = order.next(&Catalog::default()) {
+            match output {
+                Output::Transaction(parts) => {
+                    merged.push(parts.iter().flatten().map(read).collect())
+                }
+                Output::Action(_) => statements += 1,
+            }
+        }
+    };
     let rest = (0..SHARDS).flat_map(|lane| std::iter::repeat_n(lane, cluster.logs[lane].len()));
     for lane in reads.iter().copied().chain(rest) {
         if lane >= SHARDS {
@@ -176,10 +204,13 @@ fn merge(cluster: &Cluster, reads: &[usize]) -> Vec<Vec<(u8, u32)>> {
             order
                 .push(lane, Parsed { gtid, timestamp: 0, bytes: 1, entry, is_transactional: true });
         }
-        while let Some((_, Output::Transaction(parts))) = order.next(&Catalog::default()) {
-            merged.push(parts.iter().flatten().map(read).collect());
-        }
+        drain(&mut order);
     }
+    for _ in 0..4 {
+        order.end_round();
+        drain(&mut order);
+    }
+    assert_eq!(statements, cluster.statements);
     assert_eq!(order.oldest_pending(), None, "the merger is blocked");
     merged
 }
@@ -187,7 +218,7 @@ fn merge(cluster: &Cluster, reads: &[usize]) -> Vec<Vec<(u8, u32)>> {
 proptest! {
     #[test]
     fn transactions_appear_once_and_whole_and_each_row_keeps_its_order(
-        steps in prop::collection::vec((0..16_u8, prop::collection::vec(0..ROWS, 1..4)), 0..120),
+        steps in prop::collection::vec((0..17_u8, prop::collection::vec(0..ROWS, 1..4)), 0..120),
         reads in prop::collection::vec(prop_oneof![30 => 0..SHARDS, 1 => Just(SHARDS)], 0..300),
     ) {
         let cluster = history(&steps);
@@ -197,5 +228,19 @@ proptest! {
             changes.into_iter().for_each(|(row, txn)| seen.entry(row).or_default().push(txn));
         }
         prop_assert_eq!(seen, cluster.history);
+    }
+}
+
+#[test]
+fn a_statement_between_a_prepare_and_its_decision_does_not_reorder_a_row() {
+    for is_of_table in [false, true] {
+        let mut cluster = Cluster::default();
+        cluster.begin(1, vec![1, 0]);
+        cluster.advance(0, false);
+        cluster.log_statement(is_of_table);
+        cluster.advance(0, false);
+        cluster.begin(2, vec![0]);
+        let merged = merge(&cluster, &[]);
+        assert_eq!(Vec::from_iter(merged.iter().map(|it| it[0].1)), [1, 2]);
     }
 }
