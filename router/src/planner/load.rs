@@ -104,14 +104,14 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
     if let Some(LoadIdColumn { field: None, column, .. }) = &ids {
         edits.push(fields.list_with(column, &clauses));
     }
-    let mut home = None;
+    let (mut home, mut differs) = (None, None);
     let is_generated =
         table.key_column_names().iter().any(|key| table.column(key).is_some_and(|it| it.generated));
     let (shards, affected) = match &table.kind {
         TableKind::Single { shard } => (vec![*shard], AffectedRows::Sum),
         TableKind::Broadcast => {
             let given: Vec<usize> = fields.given().collect();
-            insert::check_copy(context, table, &given, false)?;
+            differs = insert::check_copy(context, table, &given, false).err();
             (modify::all_shards(context.catalog), AffectedRows::Copies)
         }
         TableKind::Sharded(sharding) => {
@@ -140,7 +140,14 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
     let assigns_variables = fields.items.contains(&FieldTarget::Variable);
     let rows = fields.rows(&clauses);
     let has_ids = ids.as_ref().is_some_and(|ids| ids.only_generated && ids.field.is_some());
-    let needs_rows = context.is_indexed(Some(table)) || is_generated || (has_ids && rows.is_ok());
+    // As an INSERT, it gives all copies of a broadcast table the same computed values.
+    if let Some(refusal) = differs.take_if(|_| rows.is_err()) {
+        return Err(refusal);
+    }
+    let needs_rows = context.is_indexed(Some(table))
+        || is_generated
+        || differs.is_some()
+        || (has_ids && rows.is_ok());
     let rows = if needs_rows { Some(rows?) } else { rows.ok() };
     let format = Format { fields: fields.items.len(), ..clauses.format };
     let skipped = clauses.skipped.map_or(0, |(_, lines)| lines);

@@ -321,3 +321,23 @@ async fn malformed_lines_are_reported_for_a_table_with_a_global_index() -> Resul
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_copies_of_a_broadcast_table_get_the_same_computed_values() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let create = "CREATE TABLE t (n INT, u CHAR(36) DEFAULT (UUID()), at DATETIME(6) DEFAULT NOW(6)) \
+                  SHARD BY HASH (n)";
+    sql::run(&mut client, &[create, "ALTER TABLE t BROADCAST"]).await?;
+    let loaded =
+        load(&mut client, "LOAD DATA LOCAL INFILE 'f' INTO TABLE t (n)", "1\n1\n2\n").await?;
+    ensure!(loaded.affected == 3, "{loaded:?}");
+    ensure!(sql::value(&mut client, "SELECT COUNT(DISTINCT u) FROM t").await? == "3");
+
+    let all = format!("SELECT _shardline_row_id, n, u, at FROM {}.t ORDER BY u", database.name);
+    let mut copies = Vec::new();
+    for shard in 0..2 {
+        copies.push(sql::rows(&mut database.connect_shard(shard).await?, &all).await?);
+    }
+    ensure!(copies[0].len() == 3 && copies[0] == copies[1], "{copies:?}");
+    Ok(())
+}
