@@ -287,6 +287,10 @@ impl ApplyWorker {
     ) -> Result<Option<&'s Guard>, MoveError> {
         const WHAT: &str = "writing moved rows";
         fault::point("lane.begin").await?;
+        if statements.iter().any(|it| matches!(it, Statement::Guard(..))) {
+            // A check must lock absent values too, or the REPLACE could overwrite a client's new row.
+            session.one(WHAT, "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await?;
+        }
         let mut head = vec!["BEGIN".to_owned(), self.names.save_lane(self.number, position)];
         if *position == self.written {
             // Binlog readers recognize this transaction by its row, and only a change is logged.

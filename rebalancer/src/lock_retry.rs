@@ -42,8 +42,8 @@ impl LockRetry {
         session: &mut Session,
         error: MoveError,
     ) -> Result<(), MoveError> {
-        let locked =
-            matches!(&error, MoveError::Refused { error, .. } if matches!(error.code, 1205 | 1213));
+        // MariaDB reports a concurrent change as 1020 under REPEATABLE READ.
+        let locked = matches!(&error, MoveError::Refused { error, .. } if matches!(error.code, 1020 | 1205 | 1213));
         if !locked || self.attempts >= ATTEMPTS {
             return Err(error);
         }

@@ -51,8 +51,8 @@ impl LocatorForm {
         let own = table.unique_keys.iter().filter(|key| !is_local(key)).cloned();
         let global = catalog.unique_global_indexes(table.id).map(|index| index.key());
         let mut keys = own.chain(global).peekable();
-        // During a move, a shard may have rows that it does not own.
-        keys.peek().filter(|_| catalog.moves.is_empty() && !facts.reads_past)?;
+        // The search could find a copy instead of the row.
+        keys.peek().filter(|_| !catalog.has_unowned_rows(table) && !facts.reads_past)?;
         let predicates = of_columns(facts, pieces, condition?);
         keys.find_map(|key| {
             let part = |name: &String| {

@@ -3,6 +3,7 @@
 
 mod api;
 mod batches;
+mod changing_keys;
 mod collations;
 mod compute_nodes;
 mod encrypted;
