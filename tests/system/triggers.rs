@@ -61,3 +61,42 @@ async fn rows_that_move_are_not_changed() -> Result<()> {
     );
     Ok(())
 }
+
+mod slow {
+    use super::*;
+    use shardline_tests::{timing::HANG, wait};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_trigger_is_created_while_statements_queue_behind_its_table_lock() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1"], None).await?;
+        let mut locker = cluster.connect().await?;
+        let (mut first, mut second) = (cluster.connect().await?, cluster.connect().await?);
+        let script = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.hot (id INT KEY, n INT)",
+            "CREATE TABLE d.log (id INT KEY, n INT)",
+            "INSERT INTO d.hot VALUES (1, 0)",
+            "SET lock_wait_timeout = 20",
+            "LOCK TABLES d.log WRITE",
+        ];
+        sql::run(&mut locker, &script).await?;
+        let update = "UPDATE d.hot SET n = n + 1 WHERE id = 1";
+        sql::run(&mut first, &["BEGIN", update]).await?;
+
+        let create = async {
+            wait::until("both statements wait", HANG, async || {
+                let list = sql::rows(&mut cluster.connect().await?, "SHOW PROCESSLIST").await?;
+                let list = list.concat().concat();
+                ensure!(list.contains("metadata lock") && list.contains(update), "{list}");
+                Ok(())
+            })
+            .await?;
+            let trigger = "CREATE TRIGGER d.g BEFORE INSERT ON d.log FOR EACH ROW SET NEW.n = 7";
+            sql::run(&mut locker, &[trigger, "UNLOCK TABLES"]).await
+        };
+        let (insert, update) = (["INSERT INTO d.log (id) VALUES (1)", "COMMIT"], [update]);
+        tokio::try_join!(create, sql::run(&mut first, &insert), sql::run(&mut second, &update))?;
+        ensure!(sql::value(&mut locker, "SELECT n FROM d.log").await? == "7");
+        Ok(())
+    }
+}

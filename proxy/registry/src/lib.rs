@@ -39,9 +39,12 @@ const SLEEP: &str = "Sleep";
 pub const WAITING_FOR_CUTOVER: &str = "waiting for cutover";
 /// The state of a session whose DDL statement waits for another job.
 pub const WAITING_FOR_JOB: &str = "waiting for a schema change";
+/// The state of a session whose statement waits for another session's table lock.
+pub const WAITING_FOR_TABLE_LOCK: &str = "Waiting for table metadata lock";
 /// The state of a session that waits for its own schema change.
 pub const CHANGING_SCHEMA: &str = "changing the schema";
-const WITHOUT_PLAN: [&str; 3] = [WAITING_FOR_CUTOVER, WAITING_FOR_JOB, CHANGING_SCHEMA];
+const WITHOUT_PLAN: [&str; 4] =
+    [WAITING_FOR_CUTOVER, WAITING_FOR_JOB, WAITING_FOR_TABLE_LOCK, CHANGING_SCHEMA];
 
 /// All sessions of a proxy.
 #[derive(Debug)]
@@ -264,7 +267,7 @@ impl Registry {
     }
 
     /// Whether a command that began before `moment` is running, and `matters` by its text. A truncated
-    /// text always does. A session that waits for a hold or a job has no plan, and will make a new one.
+    /// text always does. A session that waits for a hold, a job or a table lock has no plan, and will make a new one.
     pub fn is_running_since(&self, moment: Instant, matters: impl Fn(&[u8]) -> bool) -> bool {
         let entries: Vec<_> = self.sessions.lock().by_id.values().cloned().collect();
         entries.iter().any(|entry| {

@@ -3,7 +3,10 @@
 //! Unlike on a server, the holder may use tables that it has not locked.
 
 use crate::{
-    cluster::table_locks::{self, ObservedLock},
+    cluster::{
+        registry::WAITING_FOR_TABLE_LOCK,
+        table_locks::{self, ObservedLock},
+    },
     error::{SqlError, failure::Failure},
     session::{
         Session,
@@ -27,8 +30,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The process list state of a waiting statement.
-const STATE: &str = "Waiting for table metadata lock";
 /// Default `lock_wait_timeout`, in seconds.
 const WAIT_S: u64 = 86_400;
 /// Interval between attempts to acquire a lock.
@@ -242,7 +243,7 @@ impl Session {
         let shared = self.exec.shared.clone();
         let _place = shared.holds.wait(shared.settings().config.limits.held_statements_max)?;
         let deadline = self.lock_deadline(None);
-        self.exec.registration.set_state(STATE);
+        self.exec.registration.set_state(WAITING_FOR_TABLE_LOCK);
         let waited = self
             .exec
             .await_interruptibly(table_locks::await_release(&shared, locks, deadline))
