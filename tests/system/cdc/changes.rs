@@ -136,7 +136,7 @@ async fn a_replica_gets_every_write_and_schema_change_once() -> Result<()> {
     json(&cluster, &["table", "undrop", "d.renamed"]).await?;
     wait::until("the replica stops at the incident", Duration::from_secs(30), || async {
         let [error] = replica.status(["Last_SQL_Error"]).await?;
-        ensure!(error.contains("restored from the recycle bin"), "{error}");
+        ensure!(error.contains("copy d.renamed from the cluster: it was restored"), "{error}");
         Ok(())
     })
     .await

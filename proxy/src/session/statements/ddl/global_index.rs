@@ -39,6 +39,8 @@ impl Session {
             self.build_indexes(name, &indexes, &mut local_keys, deadline).await
         };
         let built = built.await;
+        // The failure may be that the statement's time is over.
+        let deadline = change::schema_deadline(&self.exec);
         for (_, key) in indexes.iter().filter(|_| built.is_err()) {
             self.exec.registration.kill.rearm();
             self.apply_until_done(|catalog| dropped(catalog, name, &key.name), deadline).await?;
