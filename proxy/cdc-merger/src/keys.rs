@@ -14,7 +14,8 @@ pub(crate) enum Precision {
     Coarse,
     /// Strings are equal except for case and trailing spaces.
     Folded,
-    /// Only the same bytes are equal, so values that are equal here are in any collation.
+    /// Only the same bytes are equal, so values that are equal here are in any collation. Without a
+    /// key, the whole row counts.
     Exact,
 }
 
@@ -49,6 +50,9 @@ impl<'t> TableKeys<'t> {
         self.keys.iter().filter_map(move |key| {
             let mut hasher = FixedState::default().build_hasher();
             (&self.table.database, &self.table.table, key).hash(&mut hasher);
+            if key.is_empty() && precision == Precision::Exact {
+                row.iter().flatten().for_each(|value| value.hash_bits(&mut hasher));
+            }
             for at in key {
                 match row.get(*at)?.as_ref()? {
                     Value::Null => return None,
@@ -86,4 +90,23 @@ pub(crate) fn touched(changes: &[Change], catalog: &Catalog, precision: Precisio
         }
     }
     hashes
+}
+
+/// Returns the hashes of the key values that existed before the changes, among those they touch.
+pub(crate) fn existing(
+    changes: &[Change],
+    catalog: &Catalog,
+    precision: Precision,
+) -> HashSet<u64> {
+    let (mut existing, mut written) = (HashSet::default(), HashSet::default());
+    for change in changes {
+        let mut keys = TableKeys::new(change.rows.table(), catalog);
+        keys.keys.retain(|key| !key.is_empty());
+        for images in change.rows.clone().flatten() {
+            let before = images.before.iter().flat_map(|row| keys.hashes(row, precision));
+            existing.extend(before.filter(|hash| !written.contains(hash)));
+            written.extend(images.after.iter().flat_map(|row| keys.hashes(row, precision)));
+        }
+    }
+    existing
 }

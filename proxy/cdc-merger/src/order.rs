@@ -11,6 +11,7 @@ use crate::{
     entry::{Change, Entry, Participants, Xid},
     parse::Parsed,
 };
+use cycle::Choice;
 use data_encoding::HEXLOWER;
 use foldhash::HashMap;
 use lane::{Item, Lane, Part, Slot};
@@ -53,6 +54,8 @@ pub(crate) struct Order {
     ended_round: u64,
     /// The lane that was last written from.
     turn: usize,
+    /// The unit that is next, because its incidents are being written.
+    announced: Option<Choice>,
     actions: Vec<u64>,
     aborted: Vec<String>,
 }
@@ -75,6 +78,7 @@ impl Order {
             round: 1,
             ended_round: 0,
             turn: 0,
+            announced: None,
             actions,
             aborted,
         })
@@ -216,9 +220,16 @@ impl Order {
                 self.unit(*place).is_some_and(|places| places.iter().all(is_first))
             };
             let mut fronts = (0..count).filter_map(|ahead| self.front((self.turn + ahead) % count));
-            let place = fronts.find(is_ready).or_else(|| self.break_cycle(catalog))?;
+            let ready = fronts.find(is_ready).map(Choice::from);
+            let mut choice =
+                self.announced.take().or(ready).or_else(|| self.break_cycle(catalog))?;
+            let place = choice.place;
             self.turn = place.0;
             let timestamp = self.lanes[place.0].slot(place.1).timestamp;
+            if let Some(message) = choice.incidents.pop_first() {
+                self.announced = Some(choice);
+                return Some((timestamp, Output::Action(Action::Incident(message))));
+            }
             if let Some(output) = self.take(place) {
                 return Some((timestamp, output));
             }

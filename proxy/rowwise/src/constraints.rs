@@ -155,6 +155,7 @@ impl<H: Host> Run<'_, H> {
                 return Err(SqlError::of_program(DUPLICATE, b"23000", &text).into());
             }
         }
+        self.host.commit_after_lookup();
         Ok(())
     }
 

@@ -88,6 +88,10 @@ pub trait Host {
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
 
+    /// Notes that the transaction depends on what it has just looked up on every shard: that the
+    /// earlier rows with its ids are deleted.
+    fn commit_after_lookup(&mut self);
+
     /// Returns the name of a function that converts its argument as storing it in the column does.
     async fn conversion(
         &mut self,

@@ -5,6 +5,7 @@ mod computed_values;
 mod definitions;
 mod moved_rows;
 mod readers;
+mod reused_values;
 mod topology;
 
 use crate::operations::ends_with;

@@ -22,16 +22,22 @@ pub(super) struct Part {
     pub(super) changes: Vec<Change>,
     /// Its key hashes at each precision. Only a cycle needs them.
     keys: [OnceCell<HashSet<u64>>; 3],
+    existing: [OnceCell<HashSet<u64>>; 3],
 }
 
 impl Part {
     pub(super) fn new(changes: Vec<Change>) -> Self {
-        Self { changes, keys: Default::default() }
+        Self { changes, ..Self::default() }
     }
 
     pub(super) fn keys(&self, catalog: &Catalog, precision: Precision) -> &HashSet<u64> {
         self.keys[precision as usize]
             .get_or_init(|| keys::touched(&self.changes, catalog, precision))
+    }
+
+    pub(super) fn existing_keys(&self, catalog: &Catalog, precision: Precision) -> &HashSet<u64> {
+        self.existing[precision as usize]
+            .get_or_init(|| keys::existing(&self.changes, catalog, precision))
     }
 }
 

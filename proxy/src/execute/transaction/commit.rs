@@ -31,8 +31,8 @@ impl Executor {
     /// Commits the transaction's branches; see [`Executor::finish`].
     pub(crate) async fn commit(
         &mut self,
-        finish: TransactionEnd,
-        written: WriteSet,
+        mut finish: TransactionEnd,
+        mut written: WriteSet,
     ) -> Result<(), Failure> {
         let mut admitted = self.release_clocks_of(&finish.writers).await;
         if admitted.is_ok()
@@ -48,9 +48,29 @@ impl Executor {
             self.roll_back(&finish).await;
             return Err(failure);
         }
+        if !written.looked_up.is_empty() {
+            Box::pin(self.add_empty_branches(&mut finish, &mut written)).await;
+        }
         match finish.writers.as_slice() {
             [] | [_] => self.commit_plainly(&finish, &written).await,
             [_, _, ..] => Box::pin(self.commit_distributed(finish, written)).await,
+        }
+    }
+
+    /// Makes a branch of each shard where an explicit id was only looked up. The cluster binlog can
+    /// order an insert after the deletion of its id only if they have a shard in common.
+    async fn add_empty_branches(&self, finish: &mut TransactionEnd, written: &mut WriteSet) {
+        if !self.catalog().has_binlog()
+            || finish.writers.is_empty()
+            || self.wrote_no_transactional_table(finish, written).await
+        {
+            return;
+        }
+        for shard in std::mem::take(&mut written.looked_up) {
+            if let Some(at) = finish.readers.iter().position(|reader| *reader == shard) {
+                finish.writers.push(finish.readers.remove(at));
+                written.note_unwritten(shard);
+            }
         }
     }
 

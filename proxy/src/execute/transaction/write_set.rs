@@ -12,7 +12,10 @@ use shardline_router::{
 use shardline_txn::lock_key::{AffectedKeys, LockCheck, LockSet, LockSpace, TooManyLocks};
 use shardline_txn_driver::announce::{ShardChecks, UnlockedReads};
 use smallvec::SmallVec;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// A write set entry: what one statement writes or locks.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +59,8 @@ pub(crate) struct WriteSet {
     replaced: BTreeMap<ShardId, ReplacedRowSet>,
     /// Whether an entry has asked for it. It then holds for all later writes of the transaction.
     pub(crate) logs_time_zone: bool,
+    /// The shards where an explicit id was looked up, which an earlier transaction may have deleted.
+    pub(crate) looked_up: BTreeSet<ShardId>,
 }
 
 /// A transaction's write set on one shard.
@@ -111,6 +116,13 @@ impl WriteSet {
             on_shard.add(space, &touched)?;
         }
         Ok(())
+    }
+
+    /// Records that nothing is written on a shard.
+    pub(super) fn note_unwritten(&mut self, shard: ShardId) {
+        let check = self.known(shard).map(ShardWriteSet::check).unwrap_or_default();
+        self.shards.retain(|(known, _)| *known != shard);
+        self.shards.push((shard, ShardWriteSet { check, whole: true, ..ShardWriteSet::default() }));
     }
 
     pub(crate) fn add_replaced(&mut self, shard: ShardId, rows: &ReplacedRows) {

@@ -208,6 +208,11 @@ impl Host for SessionHost<'_> {
         Ok(self.session.exec.shared.sequences.claim(table, highest).await?)
     }
 
+    fn commit_after_lookup(&mut self) {
+        let exec = &mut self.session.exec;
+        exec.written.looked_up.extend(exec.transaction.branches());
+    }
+
     async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String {
         self.session.column_conversion(column, ignores_errors).await
     }
