@@ -140,4 +140,21 @@ mod slow {
         assert_eq!(sql::error_of(&mut client, overlaps).await?, 1235);
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_table_with_too_many_due_history_partitions_can_be_dropped() -> Result<()> {
+        let cluster = UpCluster::start(&ONE_SHARD, None).await?;
+        let script = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY) WITH SYSTEM VERSIONING \
+             PARTITION BY SYSTEM_TIME INTERVAL 1 HOUR STARTS '2020-01-01' AUTO",
+            "INSERT INTO d.t VALUES (1)",
+            "SET lock_wait_timeout = 10",
+            "DROP TABLE d.t",
+        ];
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &script).await?;
+        ensure!(sql::rows(&mut client, "SHOW TABLES FROM d").await?.is_empty());
+        Ok(())
+    }
 }

@@ -35,6 +35,7 @@ const NO_SUCH_TABLE: u16 = 1146;
 pub(super) const WRONG_MERGE_TABLE: u16 = 1168;
 /// With GTIDs, MySQL refuses to lock transactional and nontransactional tables in one statement.
 const MIXED_ENGINES: u16 = 1785;
+const HISTORY_PARTITIONS_FAILED: u16 = 4189;
 
 /// Why a step failed on a shard.
 pub(super) enum ShardFailure {
@@ -85,6 +86,10 @@ impl Locks {
                         ) =>
                     {
                         return Ok((*shard, lock_by_engine(control, *shard, &tables).await?));
+                    }
+                    // A lock adds the history partitions that are due, which may be too many.
+                    Err(error) if error.number() == Some(HISTORY_PARTITIONS_FAILED) => {
+                        connection.query(&format!("SET STATEMENT timestamp = 1 FOR {sql}")).await?;
                     }
                     locked => drop(locked?),
                 }
