@@ -42,6 +42,10 @@ impl Query for Session {
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, MoveError> {
         Ok(self.run("reading a table", sql).await?.pop().unwrap_or_default().rows)
     }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        Some(self.connection.endpoint().clone())
+    }
 }
 
 pub(crate) fn unreadable(error: ReadError<MoveError>) -> MoveError {

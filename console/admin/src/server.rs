@@ -24,6 +24,8 @@ const LOST_TABLE: [u16; 10] = [1017, 1030, 1033, 1034, 1146, 1712, 1812, 1814, 1
 pub struct Server {
     name: String,
     connection: Conn,
+    /// Where it is connected.
+    pub endpoint: Box<shardline_mysql::account::Endpoint>,
 }
 
 /// A result row; `None` is NULL.
@@ -77,7 +79,8 @@ impl Server {
         let connection = login
             .map_err(|_| failed(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| failed(chain(&error)))?;
-        let mut server = Self { name: name.to_owned(), connection };
+        let endpoint = Box::new(shardline_mysql::account::endpoint(address, account));
+        let mut server = Self { name: name.to_owned(), connection, endpoint };
         server.run(SETTINGS).await?;
         Ok(server)
     }

@@ -87,6 +87,10 @@ impl Query for Definitions<'_> {
         let rows = self.0.rows(&String::from_utf8_lossy(sql)).await?.into_iter();
         Ok(rows.map(|row| row.into_iter().map(|it| it.map(Into::into)).collect()).collect())
     }
+
+    fn endpoint(&self) -> Option<shardline_codec::Endpoint> {
+        Some((*self.0.endpoint).clone())
+    }
 }
 
 /// The tables whose counters only this shard has. Those in the recycle bin have their names there.

@@ -1,5 +1,5 @@
 //! MariaDB prints `_latin1 0xe9` in an expression as `'xE9'`. A constant default keeps its value only until
-//! the next `ALTER TABLE`, and no query reads that value, so no copy of the table could have it.
+//! the next `ALTER TABLE`, and one that is computed for each row never has it.
 
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
 use shardline_syntax::ddl::{Column, ShownTable, splice};

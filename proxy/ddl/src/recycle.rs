@@ -28,6 +28,8 @@ pub struct StoredTable {
     pub definition: String,
     /// Its constraints and triggers.
     pub attachments: Attachments,
+    /// Whether `definition` has a default or a member that the server prints otherwise.
+    pub is_corrected: bool,
 }
 
 /// ER_DUP_FIELDNAME.
@@ -69,7 +71,7 @@ pub fn is_available(catalog: &Catalog) -> bool {
 pub fn keep_rows(
     wanted: &mut SchemaChangeSpec,
     (catalog, table): (&Catalog, &Arc<Table>),
-    StoredTable { definition, attachments }: StoredTable,
+    StoredTable { definition, attachments, is_corrected }: StoredTable,
     unix_s: u64,
 ) {
     let shown = ShownTable::parse(&definition);
@@ -83,9 +85,9 @@ pub fn keep_rows(
     let schema = SwapStep::new(format!("CREATE DATABASE IF NOT EXISTS {INTERNAL_DATABASE}"));
     let drop_empty = SwapStep::new(format!("DROP TABLE IF EXISTS {empty}"));
     let (forward, back, left) = if was_truncated {
-        // With LIKE, MariaDB rounds such a default to 6 digits.
-        let has_float = shown.float_defaults().next().is_some();
-        let model = if has_float { definition.clone() } else { format!("LIKE {name}") };
+        // With LIKE, MariaDB rounds a FLOAT default to 6 digits, and computes a constant one again.
+        let needs_text = shown.float_defaults().next().is_some() || is_corrected;
+        let model = if needs_text { definition.clone() } else { format!("LIKE {name}") };
         let create = SwapStep::new(format!("CREATE TABLE IF NOT EXISTS {empty} {model}"));
         let (swap, swap_back) =
             ([(&*name, &*bin), (&empty, &name)], [(&*name, &*empty), (&bin, &name)]);

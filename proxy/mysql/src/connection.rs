@@ -102,6 +102,7 @@ fn refused(packet: &[u8]) -> Error {
 #[derive(Debug)]
 pub struct Connection {
     pub(crate) backend: Backend,
+    endpoint: Box<Endpoint>,
     /// Timeout for each packet of a response.
     pub timeout: Duration,
 }
@@ -118,11 +119,32 @@ impl Connection {
         if let Some(gate) = &endpoint.gate {
             gate().await.map_err(Error::Lost)?;
         }
-        let mut connection = Self { backend, timeout: PACKET_MAX };
+        let mut connection =
+            Self { backend, endpoint: Box::new(endpoint.clone()), timeout: PACKET_MAX };
         if !session_defaults::is_proxy(connection.version()) {
             connection.one(&session_defaults::internal_session()).await?;
         }
         Ok(connection)
+    }
+
+    /// Where it leads.
+    pub fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
+    }
+
+    /// Returns the name and the stored default of each column of a table in the default database.
+    pub async fn stored_defaults(
+        &mut self,
+        table: &str,
+    ) -> Result<Vec<(Bytes, Option<Bytes>)>, Error> {
+        self.send(code::FIELD_LIST, &[table.as_bytes(), b"\0"].concat()).await?;
+        let mut defaults = Vec::new();
+        while let NextRow::Row(payload) = self.next_row().await? {
+            let column =
+                column::ColumnDefinition::decode(&payload).map_err(|_| Error::Malformed)?;
+            defaults.push((column.name, column.default.flatten()));
+        }
+        Ok(defaults)
     }
 
     /// Whether the server is MariaDB or MySQL.

@@ -7,7 +7,7 @@ use crate::error::{
     failure::{Failure, server_error},
 };
 use shardline_codec::{
-    Query, ReadError, Row,
+    Endpoint, Query, ReadError, Row,
     definition::{keeping_defaults, read_table},
 };
 use shardline_model::{catalog::Table, id::ShardId};
@@ -30,6 +30,7 @@ fn is_suspect(table: &ShownTable<'_>, element: &Element) -> bool {
     (text.contains('?') && !has_moment)
         || (has_text && (may_be_replaced || has_legacy_charset(table.text)))
         || (has_default && column.type_name == "float")
+        || column.constant_default(table.text.as_bytes()).is_some()
 }
 
 /// Whether a definition names a character set that may have two codes for an ASCII character.
@@ -128,6 +129,15 @@ pub(crate) async fn read_columns(
     Err(error)
 }
 
+/// Returns where a shard's primary is.
+pub(crate) fn endpoint_of(shared: &Shared, shard: ShardId) -> Option<Endpoint> {
+    let catalog = shared.meta.catalog();
+    Some(shardline_mysql::account::endpoint(
+        &catalog.shards.get(&shard)?.primary,
+        &shared.startup.account(),
+    ))
+}
+
 /// A control connection that is opened on first use.
 pub(crate) struct ShardReader<'a> {
     shared: &'a Shared,
@@ -164,5 +174,9 @@ impl Query for ShardReader<'_> {
         let (connection, sql) = (self.connection.insert(connection), String::from_utf8_lossy(sql));
         let result = self.shared.distributed.control.long_query(self.shard, connection, &sql).await;
         Ok(result.map_err(failed)?.rows)
+    }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        endpoint_of(self.shared, self.shard)
     }
 }

@@ -1,6 +1,7 @@
 //! Reads a table's exact definition. `SHOW CREATE TABLE` prints defaults and `ENUM` members in
 //! utf8mb3, and rounds `FLOAT`, so those that may have changed are read from the column itself.
 
+mod constant_defaults;
 mod defaults;
 mod shown;
 
@@ -10,6 +11,7 @@ use crate::{
     ColumnCodec, Query, ReadError,
     query::{Row, bytes, text},
 };
+use constant_defaults::changed_defaults;
 use data_encoding::HEXLOWER;
 use defaults::{evaluate, have_defaults, unrounded_default};
 use shardline_binlog::{literal, undo::Generated};
@@ -172,6 +174,8 @@ impl<Q: Query> Reader<'_, Q> {
             }
             columns.push(column);
         }
+        let changed = changed_defaults(self.server, (self.database, self.name), &shown).await?;
+        shown.edits.extend(changed.into_iter().map(|it| (it.span, it.exact)));
         self.add_reference_systems(&mut shown).await?;
         self.mark_dropped_defaults(&mut shown, &columns).await?;
         let create = self.text(&shown)?;

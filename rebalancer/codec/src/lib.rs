@@ -11,7 +11,7 @@ pub mod rounding;
 pub mod stopwords;
 pub mod virtual_index;
 
-pub use query::{Query, ReadError, Row};
+pub use query::{Endpoint, Query, ReadError, Row};
 pub use shardline_binlog::{
     literal::{json_opaque, json_timestamp},
     undo::{Generated, UtcOffset},

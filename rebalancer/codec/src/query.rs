@@ -1,5 +1,6 @@
 //! The connection that this crate needs from its caller.
 
+pub use shardline_mysql::account::Endpoint;
 pub use shardline_mysql::connection::Row;
 use shardline_mysql::connection::{self, Connection};
 
@@ -10,6 +11,11 @@ pub trait Query: Send {
 
     /// Runs one statement and returns its rows, if any.
     fn query(&mut self, sql: &[u8]) -> impl Future<Output = Result<Vec<Row>, Self::Error>> + Send;
+
+    /// Where to open another connection to the same server, for what no statement shows.
+    fn endpoint(&self) -> Option<Endpoint> {
+        None
+    }
 }
 
 impl Query for Connection {
@@ -17,6 +23,10 @@ impl Query for Connection {
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, Self::Error> {
         Ok(self.run(sql).await?.pop().unwrap_or_default().rows)
+    }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        Some(Connection::endpoint(self).clone())
     }
 }
 

@@ -283,6 +283,10 @@ impl shardline_codec::Query for Server {
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<connection::Row>> {
         self.connection.query(sql).await.map_err(|error| self.failed(error))
     }
+
+    fn endpoint(&self) -> Option<shardline_codec::Endpoint> {
+        Some(self.connection.endpoint().clone())
+    }
 }
 
 impl Drop for Server {

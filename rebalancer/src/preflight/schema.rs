@@ -132,7 +132,9 @@ pub(super) async fn check_same_definition(
             "run ALTER TABLE .. FORCE through a proxy, with the stopword settings that it should have",
         )]);
     }
-    if with_invisible_last(ours) == with_invisible_last(theirs) {
+    if with_invisible_last(ours) == with_invisible_last(theirs)
+        || exact_definition(source, spec).await? == exact_definition(target, spec).await?
+    {
         return Ok(Vec::from_iter(super::server_programs::check_defaults(ours, spec)));
     }
     let lines = |text: &str| {
@@ -177,6 +179,12 @@ async fn definition(session: &mut Session, spec: &TableSpec) -> Result<Option<St
         Err(MoveError::Refused { error, .. }) if matches!(error.code, 1146 | 1049) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// A copy of a table may have the value of a default in place of its expression.
+async fn exact_definition(session: &mut Session, spec: &TableSpec) -> Result<String, MoveError> {
+    let table = session.read_table(&spec.database, &spec.table).await?;
+    Ok(with_invisible_last(&ShownTable::parse(&table.create).without_counter()))
 }
 
 /// Reports foreign keys that cross the boundary of `group`, and cascading foreign keys.

@@ -7,6 +7,7 @@ mod ambiguous_keys;
 mod assignments;
 mod backup;
 mod built_in_names;
+mod constant_defaults;
 mod damaged_programs;
 mod defaults;
 mod engines;

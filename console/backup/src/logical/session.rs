@@ -18,7 +18,7 @@ use shardline_model::{
     session_defaults::UNRESTRICTED,
     sql::quote_identifier,
 };
-use shardline_mysql::account::Account;
+use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
     fmt,
     time::{Duration, Instant},
@@ -58,6 +58,8 @@ pub struct Session {
     pub(super) is_proxy: bool,
     /// The cluster behind a proxy, if the session is to alter tables.
     cluster: Option<Box<Target>>,
+    /// The server, unless it is a proxy.
+    endpoint: Option<Box<Endpoint>>,
 }
 
 /// Waits until a consistent snapshot opens, which implies that earlier transactions are resolved.
@@ -124,7 +126,9 @@ impl Session {
         address: &ServerAddress,
         account: &Account,
     ) -> Result<Self, OperationError> {
-        Self::connect(server::login(address, account), "shard", server::place(address)).await
+        let session =
+            Self::connect(server::login(address, account), "shard", server::place(address));
+        Ok(Self { endpoint: Some(Box::new(endpoint(address, account))), ..session.await? })
     }
 
     async fn connect(
@@ -139,7 +143,8 @@ impl Session {
         let connection = login
             .map_err(|_| refused(format!("no response within {} s", LOGIN_MAX.as_secs())))?
             .map_err(|error| refused(chain(&error)))?;
-        let mut session = Self { connection, is_proxy: code == "proxy", cluster: None };
+        let mut session =
+            Self { connection, is_proxy: code == "proxy", cluster: None, endpoint: None };
         session.run(SETTINGS).await?;
         // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
         let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;
@@ -334,6 +339,10 @@ impl Query for Session {
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<shardline_codec::Row>, OperationError> {
         let rows = self.rows(sql).await?.into_iter();
         Ok(rows.map(|row| row.into_iter().map(|it| it.map(Into::into)).collect()).collect())
+    }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        self.endpoint.as_deref().cloned()
     }
 }
 

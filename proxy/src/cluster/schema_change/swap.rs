@@ -8,7 +8,7 @@ use crate::{
 };
 use shardline_backend::TextResult;
 use shardline_codec::{
-    Query, ReadError, Row,
+    Endpoint, Query, ReadError, Row,
     definition::{keeping_defaults, read_expressions},
 };
 use shardline_model::{
@@ -24,7 +24,7 @@ use shardline_txn_driver::control::{ControlConnection, ControlError};
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// A connection of its own, because a swap changes the session's settings.
-pub(crate) struct ShardDefinitions(ControlConnection);
+pub(crate) struct ShardDefinitions(ControlConnection, Option<Endpoint>);
 
 impl ShardDefinitions {
     pub(crate) async fn open(shared: &Shared, shard: ShardId) -> Result<Self, ControlError> {
@@ -32,7 +32,7 @@ impl ShardDefinitions {
         connection.query(&SwapStep::settings().sql).await?;
         // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
         let _ = connection.query("SET innodb_strict_mode = 0").await;
-        Ok(Self(connection))
+        Ok(Self(connection, crate::cluster::exact_definition::endpoint_of(shared, shard)))
     }
 
     /// Returns a table's definition from the opening parenthesis on.
@@ -48,6 +48,10 @@ impl Query for ShardDefinitions {
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Row>, ControlError> {
         Ok(self.0.query(&String::from_utf8_lossy(sql)).await?.rows)
+    }
+
+    fn endpoint(&self) -> Option<Endpoint> {
+        self.1.clone()
     }
 }
 

@@ -1,12 +1,14 @@
 //! Reads the stored defaults of columns, and keeps them through an `ALTER TABLE`.
 
+use super::{changed_defaults, shown::PrintedTable};
 use crate::{ColumnCodec, Query, ReadError, query::text};
 use shardline_lexer::SqlMode;
 use shardline_model::sql::{quote_identifier, quote_string};
 use shardline_syntax::ddl::{AlterTable, Column, ShownTable, set_default};
 
-/// Any `ALTER TABLE` rounds the defaults of `FLOAT` columns to 6 digits. Returns the statement with
-/// the clauses that prevent it, and any other statement as it is. It must not redefine such a column.
+/// Any `ALTER TABLE` rounds the defaults of `FLOAT` columns to 6 digits, and computes constant default
+/// expressions again. Returns the statement with the clauses that prevent it, and any other statement
+/// as it is. It must not redefine such a column.
 ///
 /// # Errors
 /// A query fails, as when the table does not exist, or does not give a default's value.
@@ -18,7 +20,8 @@ pub async fn keeping_defaults<Q: Query>(
     let alter = sql
         .starts_with("ALTER TABLE ")
         .then(|| AlterTable::parse(sql.as_bytes(), SqlMode::default()));
-    let Some(table) = alter.flatten().map(|it| &sql[it.name.span]) else { return Ok(kept) };
+    let Some(name) = alter.flatten().map(|it| it.name) else { return Ok(kept) };
+    let table = &sql[name.span.clone()];
 
     let rows = server.query(format!("SHOW CREATE TABLE {table}").as_bytes()).await?;
     let create = rows.first().map(|row| text(row, 1)).unwrap_or_default();
@@ -26,6 +29,13 @@ pub async fn keeping_defaults<Q: Query>(
     for (column, printed) in Vec::from_iter(shown.float_defaults()) {
         if let Some(exact) = unrounded_default(server, table, column, printed).await? {
             kept += &set_default(column, &exact);
+        }
+    }
+    if let Some(database) = &name.database
+        && let Ok(printed) = PrintedTable::parse(create.into_bytes())
+    {
+        for default in changed_defaults(server, (database, &name.table), &printed).await? {
+            kept += &set_default(&default.column, &default.exact);
         }
     }
     Ok(kept)

@@ -170,6 +170,20 @@ impl Column {
         self.attributes.iter().any(|it| matches!(it.kind, AttributeKind::DefaultExpression(_)))
     }
 
+    /// The default expression in the printed definition `sql`, if MariaDB may have computed its value
+    /// once, in the session that last created or altered the table.
+    pub fn constant_default(&self, sql: &[u8]) -> Option<Span> {
+        /// The usual functions that it computes for each row.
+        const PER_ROW: [&str; 5] = ["current_", "curdate(", "curtime(", "utc_", "uuid"];
+        let span = self.default_value().filter(|_| self.has_default_expression())?;
+        let text = String::from_utf8_lossy(&sql[span.clone()]).to_lowercase();
+        let is_in_row = ["text", "blob", "json"].iter().all(|it| !self.type_name.ends_with(it));
+        (is_in_row
+            && self.reads.is_empty()
+            && PER_ROW.iter().all(|it| !text.trim_start().starts_with(it)))
+        .then(|| span.start + text.len() - text.trim_start().len()..span.end)
+    }
+
     /// See [`AttributeKind::Generated`].
     pub fn expression(&self) -> Option<Span> {
         self.attributes.iter().find_map(|it| {

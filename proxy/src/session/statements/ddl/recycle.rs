@@ -85,6 +85,7 @@ pub(super) async fn keep_rows(
         Ok(StoredTable {
             definition,
             attachments: Attachments::read(&mut source, catalog, table).await?,
+            is_corrected: false,
         })
     };
     let mut stored = match read.await {
@@ -104,13 +105,10 @@ pub(super) async fn keep_rows(
         }
     }
     if ShownTable::parse(&stored.definition).is_plain_innodb() {
-        stored.definition = exact_definition::correct_on_shard(
-            &exec.shared,
-            shard,
-            &name_of(table),
-            stored.definition,
-        )
-        .await?;
+        let (name, shown) = (name_of(table), stored.definition.clone());
+        let exact = exact_definition::correct_on_shard(&exec.shared, shard, &name, shown).await?;
+        stored.is_corrected = exact != stored.definition;
+        stored.definition = exact;
         let checks = checks_of_rebuild(table, &stored.definition, &stored.attachments);
         recycle::keep_rows(wanted, (catalog, table), stored, shardline_base::unix_s());
         if let Some(swap) = &mut wanted.swap {

@@ -1,0 +1,93 @@
+//! MariaDB computes a constant default expression once, in the session that creates the table.
+
+mod slow {
+    use crate::{
+        copies::backup::{back_up, restore},
+        operations::ends_with,
+    };
+    use anyhow::{Context, Result, ensure};
+    use mysql_async::Conn;
+    use shardline_tests::{
+        UpCluster,
+        import::{ImportCommand, Source},
+        sql,
+    };
+
+    const SESSION: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_bin, time_zone = '+05:00', \
+        sql_mode = 'TIME_ROUND_FRACTIONAL'";
+    const COLUMNS: &str = "moment TIMESTAMP NULL DEFAULT (MAKEDATE(2030, 1)), \
+        same INT DEFAULT ('a' = 'A'), missing INT DEFAULT (NULLIF('a' <> 'A', 1)), \
+        word VARCHAR(9) CHARACTER SET latin1 DEFAULT (IF('a' = 'A', 'x', 'z')), \
+        member ENUM('x', 'y') DEFAULT (IF('a' = 'A', 'x', 'y')), \
+        fraction DOUBLE DEFAULT (IF('a' = 'A', 1, 1.2345678)), bits BIT(4) DEFAULT (2 + ('a' = 'A')), \
+        span TIME DEFAULT (SEC_TO_TIME(1.9)), third DECIMAL(5, 2) DEFAULT (1 / 3), \
+        chance INT NOT NULL DEFAULT (FLOOR(RAND() * 2)), day_name CHAR(9) NOT NULL DEFAULT (DAYNAME(20200101)), \
+        document VARCHAR(20) DEFAULT (JSON_OBJECT('a', TRUE))";
+    const VALUES: &str = "UNIX_TIMESTAMP(moment), same, ISNULL(missing), HEX(word), member, \
+        fraction * 1e0, bits + 0, span, third, document";
+    const EXPECTED: [&str; 10] =
+        ["1893438000", "0", "1", "7A", "y", "1.2345678", "2", "00:00:02", "0.33", r#"{"a": true}"#];
+
+    async fn assert_kept(client: &mut Conn, table: &str) -> Result<()> {
+        let ids = Vec::from_iter((100..130).map(|id| format!("({id})"))).join(", ");
+        let insert = format!("INSERT INTO d.{table} (id) VALUES {ids}");
+        sql::run(client, &["BEGIN", &insert]).await?;
+        let found = sql::rows(client, &format!("SELECT DISTINCT {VALUES} FROM d.{table}")).await?;
+        ensure!(found == [EXPECTED], "{table}: {found:?}");
+        let shown = sql::rows(client, &format!("SHOW CREATE TABLE d.{table}")).await?.concat();
+        let kept = ["(1 / 3)", "rand()", "dayname("];
+        ensure!(kept.iter().all(|it| shown[1].contains(it)), "{shown:?}");
+        sql::run(client, &["ROLLBACK"]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_copies_keep_the_value_of_a_constant_default() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            SESSION,
+            "CREATE DATABASE d",
+            "USE d",
+            &format!("CREATE TABLE moved (id INT PRIMARY KEY, {COLUMNS}) SHARD BY HASH (id)"),
+            &format!("CREATE TABLE emptied (id INT PRIMARY KEY, {COLUMNS}) SHARD BY HASH (id)"),
+            &format!("CREATE TABLE keyless (id INT, {COLUMNS})"),
+            "INSERT INTO moved (id) VALUES (1), (2), (3)",
+            "INSERT INTO emptied (id) VALUES (1), (2), (3)",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let mut client = cluster.connect().await?;
+        let changes = ["TRUNCATE d.emptied", "ALTER TABLE d.keyless SHARD BY HASH (id)"];
+        sql::run(&mut client, &changes).await?;
+
+        ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+        let rebalance = ["rebalance", "start", "--all", "--until", "finished", "--yes"];
+        ends_with(&cluster, 0, &rebalance).await?;
+        for table in ["moved", "emptied", "keyless"] {
+            assert_kept(&mut client, table).await.context("moved")?;
+        }
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+        let damage = ["ALTER TABLE d.keyless MODIFY same INT DEFAULT ('a' = 'A')"];
+        sql::run(&mut cluster.connect_shard("s3").await?, &damage).await?;
+        ensure!(!cluster.command("inspect", &["data", "check"]).await?.status.success());
+        sql::run(&mut client, &["DROP TABLE d.keyless"]).await?;
+
+        let id = back_up(&cluster, &[]).await?;
+        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
+        assert_kept(&mut client, "moved").await.context("restored")
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_an_import_keeps_the_value_of_a_constant_default() -> Result<()> {
+        let source = Source::start("d").await?;
+        let create = format!("CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY, {COLUMNS})");
+        source
+            .run(&[SESSION, "CREATE DATABASE d", &create, "INSERT INTO d.t () VALUES ()"])
+            .await?;
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let import = ImportCommand::of(&cluster);
+        import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        assert_kept(&mut cluster.connect().await?, "t").await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+        assert_kept(&mut source.server.connect().await?, "t").await
+    }
+}
