@@ -98,6 +98,14 @@ impl UpCluster {
             start_process(program, folder.path(), [&sql, &console], &arguments, &variables).await?;
         let mut cluster = Self { process, folder, sql, console, _internal: internal, variables };
         cluster.wait_ready().await?;
+        if arguments.iter().any(|it| it == "--archive") {
+            // A recovery prints its warnings after the proxy is ready.
+            let is_printed = async || {
+                ensure!(cluster.process.log_text().contains("Ready in"));
+                Ok(())
+            };
+            crate::wait::until("the summary is printed", crate::timing::HANG, is_printed).await?;
+        }
         Ok(cluster)
     }
 
