@@ -3,6 +3,7 @@
 mod goals;
 mod jobs;
 pub(crate) mod journal;
+mod key_arguments;
 mod measure;
 pub(crate) mod rebalance;
 

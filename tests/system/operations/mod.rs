@@ -9,6 +9,7 @@ mod compute_nodes;
 mod encrypted;
 mod generated_key;
 mod growing;
+mod key_arguments;
 mod load;
 mod new_server;
 mod odd_names;

@@ -1,17 +1,15 @@
 //! Turns a rebalance request into a goal for each colocation group, with measured sizes.
 
-use super::{Rebalancing, measure::Exactness};
+use super::{Rebalancing, key_arguments::key, measure::Exactness};
 use crate::{PlanRequest, view::named};
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::{Catalog, ColocationGroup},
     id::{GroupId, ShardId},
-    key::{Key, KeyType},
+    key::Key,
     placement::{Placement, SLOTS, Units, UnitsError},
 };
-use shardline_rebalancer::plan::{
-    Goal, GroupSizes, Measure, PlanError, RebalancePlan, sizes::key_of_texts,
-};
+use shardline_rebalancer::plan::{Goal, GroupSizes, Measure, PlanError, RebalancePlan};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
@@ -27,6 +25,9 @@ impl Rebalancing {
     /// The request is invalid for this cluster, or a shard cannot be queried.
     pub async fn plan(&self, request: &PlanRequest) -> Result<RebalancePlan, OperationError> {
         let catalog = self.control.catalog();
+        if let Ok(group) = one_group(&catalog, request) {
+            self.fetch_weights(&catalog, group, request).await?;
+        }
         let wanted = goals_by_group(&catalog, request)?;
         let by_load = request.by == Some(Measure::Load);
         let (samples, missing) = match by_load || request.simulate {
@@ -242,18 +243,6 @@ fn named_goal(
     Ok(Goal::Move { units, to })
 }
 
-/// Parses a shard key, with its columns separated by commas.
-fn key(types: &[KeyType], text: &str) -> Result<Key, OperationError> {
-    let texts: Vec<&[u8]> = match types.len() {
-        1 => vec![text.as_bytes()],
-        count => text.splitn(count, ',').map(|part| part.trim().as_bytes()).collect(),
-    };
-    key_of_texts(types, &texts).ok_or_else(|| {
-        let types: Vec<String> = types.iter().map(ToString::to_string).collect();
-        OperationError::usage(format!("{text:?} is not a valid key of type ({})", types.join(", ")))
-    })
-}
-
 /// Parses slot ranges, such as `0-99,200`.
 fn runs(text: &str) -> Result<Vec<Range<u16>>, OperationError> {
     let wrong =
@@ -321,14 +310,5 @@ mod tests {
         for wrong in ["", "5-3", "16384", "a", "-"] {
             assert!(runs(wrong).is_err(), "{wrong}");
         }
-    }
-
-    #[test]
-    fn keys_as_people_write_them() {
-        let number = KeyType::Integer { min: 0, max: 100 };
-        assert!(key(std::slice::from_ref(&number), "17").is_ok());
-        assert!(key(&[number.clone(), KeyType::Date], "17, 2026-01-31").is_ok());
-        let wrong = key(&[number], "x").expect_err("no number");
-        assert!(wrong.message.contains("not a valid key"), "{wrong}");
     }
 }
