@@ -54,6 +54,18 @@ impl KeyType {
                 self.temporal(literal)
             }
             KeyType::Enum(_, values) => match literal {
+                // The error value is empty too, and a member may be declared twice.
+                Literal::Text(text)
+                    if usage == KeyUse::Compare
+                        && (text.is_empty()
+                            || values
+                                .iter()
+                                .filter(|it| it.eq_ignore_ascii_case(text))
+                                .count()
+                                > 1) =>
+                {
+                    None
+                }
                 Literal::Text(text) => {
                     values.iter().position(|value| value == text).map(|at| at + 1)
                 }
