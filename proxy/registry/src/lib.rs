@@ -328,8 +328,13 @@ impl SessionEntry {
 
     fn pinned_by(&self, name: &impl Fn(ShardId) -> String) -> Option<String> {
         let mut reasons = Vec::new();
-        let shards: Vec<String> =
-            self.branches.lock().iter().map(|(shard, _)| name(*shard)).collect();
+        let shards: Vec<String> = self
+            .branches
+            .lock()
+            .iter()
+            .filter(|it| it.0 != ShardId(0))
+            .map(|it| name(it.0))
+            .collect();
         if !shards.is_empty() {
             reasons.push(format!("a transaction on {}", shards.join(", ")));
         }

@@ -1,9 +1,14 @@
-//! Stored programs are changed while an import switches sides.
+//! Stored programs are changed or run while an import switches sides.
 
 mod slow {
     use crate::import::cluster;
     use anyhow::Result;
-    use shardline_tests::{import::Source, sql};
+    use futures_util::future::try_join_all;
+    use shardline_tests::{
+        UpCluster,
+        import::{ImportCommand, Source},
+        sql,
+    };
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[tokio::test(flavor = "multi_thread")]
@@ -42,6 +47,56 @@ mod slow {
             let found = sql::value(&mut source.server.connect().await?, count).await?;
             assert_eq!(found, (2 * created).to_string());
         }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_waits_for_writes_whose_triggers_the_proxy_fires() -> Result<()> {
+        const RULES: &str = "apiVersion: shardline/v1\nshards: 2\ndatabases:\n  shop:\n    create: false\n    \
+            tables:\n      accounts: {shard_by: hash(id)}\n      audit: {shard_by: hash(id)}\n";
+        let start = UpCluster::start(&["--compute", "0"], Some(RULES));
+        let (source, cluster) = tokio::try_join!(Source::start("shop"), start)?;
+        let schema = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.accounts (id INT PRIMARY KEY, balance INT)",
+            "CREATE TABLE shop.audit (id BIGINT AUTO_INCREMENT PRIMARY KEY, balance INT)",
+            "INSERT INTO shop.accounts VALUES (0, 0), (1, 0), (2, 0), (3, 0)",
+            "CREATE TRIGGER shop.audited AFTER UPDATE ON shop.accounts FOR EACH ROW \
+             INSERT INTO shop.audit (balance) VALUES (NEW.balance)",
+        ];
+        source.run(&schema).await?;
+        let import = ImportCommand::of(&cluster);
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+
+        let is_over = AtomicBool::new(false);
+        let switch = async {
+            for command in ["cutover 1 --yes --old-server unchanged", "rollback 1 --yes"].repeat(10)
+            {
+                import.ends_with(0, command).await?;
+            }
+            is_over.store(true, Ordering::Relaxed);
+            anyhow::Ok(())
+        };
+        let write = async |id: usize| {
+            let (mut client, mut updates) = (cluster.connect().await?, 0);
+            let update = format!("UPDATE shop.accounts SET balance = balance + 1 WHERE id = {id}");
+            let script = if id.is_multiple_of(2) {
+                vec![&*update]
+            } else {
+                vec!["BEGIN", &update, "COMMIT"]
+            };
+            while !is_over.load(Ordering::Relaxed) && updates < 1_000_000 {
+                sql::run(&mut client, &script).await?;
+                updates += 1;
+            }
+            anyhow::Ok(updates)
+        };
+        let (updates, ()) = tokio::try_join!(try_join_all((0..4).map(write)), switch)?;
+
+        let totals = "SELECT SUM(balance), (SELECT COUNT(*) FROM shop.audit) FROM shop.accounts";
+        let expected = updates.iter().sum::<u32>().to_string();
+        let found = sql::rows(&mut source.server.connect().await?, totals).await?;
+        assert_eq!(found, [[expected.clone(), expected]]);
         Ok(())
     }
 

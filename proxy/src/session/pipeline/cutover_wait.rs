@@ -30,6 +30,10 @@ use std::time::{Duration, Instant};
 /// A transaction's shards, each with an epoch no newer than that of its first statement there.
 pub(crate) type EnteredShards = SmallVec<(ShardId, Epoch), 4>;
 
+/// The entry of a statement that runs as several, and of its transaction. An import's switch waits for
+/// it. No shard has this id, so data moves ignore it.
+pub(super) const COMPOUND: ShardId = ShardId(0);
+
 /// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);
 /// How long an open transaction waits for a running swap. To attach a foreign key, a server locks tables
@@ -98,8 +102,19 @@ impl Session {
         self.enter_shard(block.shard, epoch);
     }
 
+    /// Whether a running [`COMPOUND`] statement has no branches yet, which would keep its entry.
+    pub(crate) fn is_in_compound(&self) -> bool {
+        self.entered.iter().any(|(shard, _)| *shard == COMPOUND)
+            && self.exec.transaction.branches().is_empty()
+    }
+
     /// Syncs the recorded shards with the transaction's branches after a command.
     pub(crate) fn sync_entered_shards(&mut self) {
+        self.sync_entered_shards_within(false);
+    }
+
+    /// The same after a nested statement. `is_in_compound` is from before it.
+    pub(crate) fn sync_entered_shards_within(&mut self, is_in_compound: bool) {
         if self.entered.is_empty() && !self.exec.transaction.is_open() {
             return;
         }
@@ -112,7 +127,11 @@ impl Session {
         if same {
             return;
         }
-        self.entered.retain(|(shard, _)| branches.contains(shard));
+        // Its steps may have entered their shards under a hold that waits for it.
+        let keeps_compound = is_in_compound || !branches.is_empty();
+        self.entered.retain(|(shard, _)| {
+            branches.contains(shard) || (*shard == COMPOUND && keeps_compound)
+        });
         // Their entry epoch is unknown, but the acknowledgement of any later hold sees them.
         let epoch = self.exec.catalog().epoch;
         for shard in branches {
@@ -187,7 +206,7 @@ impl Session {
     }
 
     fn predates(&self, epoch: Epoch) -> bool {
-        self.entered.iter().any(|(_, entered)| *entered < epoch)
+        self.entered.iter().any(|(shard, entered)| *shard != COMPOUND && *entered < epoch)
     }
 
     /// Rolls back a transaction whose snapshot of a shard predates rows that were moved there,

@@ -1,7 +1,10 @@
 //! Connects a session to [`shardline_passthrough`], for statements on a database that is being
 //! imported.
 
-use super::planned::{AnnotatedPlan, PlanObstacle};
+use super::{
+    cutover_wait::COMPOUND,
+    planned::{AnnotatedPlan, PlanObstacle},
+};
 use crate::{
     cluster::{
         peers::PEER_USER,
@@ -14,12 +17,7 @@ use crate::{
 };
 use shardline_accounts::visibility::sees_table;
 use shardline_backend::state::SqlLiteral;
-use shardline_model::{
-    catalog::Catalog,
-    id::{Epoch, ShardId},
-    import::ImportRoute,
-    privileges::Privileges,
-};
+use shardline_model::{catalog::Catalog, id::Epoch, import::ImportRoute, privileges::Privileges};
 use shardline_passthrough::{
     SessionFacts,
     admit::{ClusterStatement, Denial, Request},
@@ -275,8 +273,7 @@ pub(super) fn enter(
         }));
     }
     match admitted {
-        // No shard has this id, so data moves ignore the entry. It ends with the command.
-        Ok(()) => session.enter_shard(ShardId(0), catalog.epoch),
+        Ok(()) => session.enter_shard(COMPOUND, catalog.epoch),
         Err(denial) => *plan = Err(obstacle(denial)),
     }
 }

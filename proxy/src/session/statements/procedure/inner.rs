@@ -147,6 +147,7 @@ impl Session {
             self.exec.client.connection.hold(ROWS_BYTES_MAX, Overflow::Drop);
         }
         self.exec.diagnostics.clear();
+        let is_in_compound = self.is_in_compound();
         let affected = self.exec.run_block(&block, ticket).await;
         // The commit takes a newer catalog, and may wait for this one to be released.
         self.exec.in_use = None;
@@ -161,7 +162,7 @@ impl Session {
         } else if done.is_ok() && needs_commit {
             done = self.exec.commit_implicitly().await;
         }
-        self.sync_entered_shards();
+        self.sync_entered_shards_within(is_in_compound);
         done.map_err(ProcedureStepError::Ended)?;
         let Some(held) = held else { return Ok(()) };
         let unreadable =
@@ -351,6 +352,7 @@ impl Session {
         self.exec.client.connection.hold(max, overflow);
         let transaction = &self.exec.transaction;
         let needs_transaction = transaction.is_in_substatement() && transaction.has_begun();
+        let is_in_compound = self.is_in_compound();
         let mut done = Box::pin(self.statement(statement, None, Instant::now())).await;
         if done.is_ok() && needs_transaction && !self.exec.transaction.has_begun() {
             // `DO` has hidden a rollback. The rest of the outer statement would commit by itself.
@@ -360,7 +362,7 @@ impl Session {
             done = Box::pin(self.exec.handle_deadlock(done)).await;
             self.exec.registration.kill.rearm();
         }
-        self.sync_entered_shards();
+        self.sync_entered_shards_within(is_in_compound);
         let held = self.exec.client.connection.take_held();
         match done {
             Ok(()) => Ok(held),
