@@ -58,7 +58,7 @@ fn adapted(
             AttributeKind::Stored | AttributeKind::Virtual if spec.is_materialized => String::new(),
             // Unlike a literal, an expression keeps its digits through ALTER TABLE.
             AttributeKind::DefaultLiteral(value)
-                if spec.needs_float_default && column.type_name == "float" =>
+                if spec.needs_exact_defaults && column.type_name == "float" =>
             {
                 format!("DEFAULT ({} + 0e0)", &table.text[value.clone()])
             }

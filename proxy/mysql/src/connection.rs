@@ -141,7 +141,7 @@ impl Connection {
         let mut defaults = Vec::new();
         while let NextRow::Row(payload) = self.next_row().await? {
             let column =
-                column::ColumnDefinition::decode(&payload).map_err(|_| Error::Malformed)?;
+                column::ColumnDefinition::decode_plain(&payload).map_err(|_| Error::Malformed)?;
             defaults.push((column.name, column.default.flatten()));
         }
         Ok(defaults)

@@ -78,8 +78,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let had_locks = self.named_locks.is_any();
         let connection = self.connection_of_locks(home).await?;
-        let mut scratch =
-            ComputeConnection::new(connection, &self.shared.settings().config.limits, None);
+        let mut scratch = ComputeConnection::new(connection, &self.shared, None);
         let mut answered = scratch.prepare_to_fill(plan, &self.state);
         if answered.is_ok() {
             answered = self.compute_on(&mut scratch, plan, run).await;
@@ -160,8 +159,7 @@ impl Executor {
         for shard in shards {
             match self.checkout(shard, ConnRequest { class, ..wanted }).await {
                 Ok(connection) => {
-                    let limits = &self.shared.settings().config.limits;
-                    let mut scratch = ComputeConnection::new(connection, limits, planned);
+                    let mut scratch = ComputeConnection::new(connection, &self.shared, planned);
                     scratch.prepare_to_fill(plan, &self.state)?;
                     return Ok(scratch);
                 }

@@ -130,6 +130,16 @@ impl ColumnDefinition {
 
     /// Decodes a payload. String fields share its memory.
     pub fn decode(payload: &Bytes) -> Result<Self, DecodeError> {
+        Self::decode_as(payload, true)
+    }
+
+    /// Decodes a payload from a connection without `EXTENDED_METADATA`. [`Self::decode`] would take
+    /// a default of 12 bytes for a sign of it.
+    pub fn decode_plain(payload: &Bytes) -> Result<Self, DecodeError> {
+        Self::decode_as(payload, false)
+    }
+
+    fn decode_as(payload: &Bytes, may_be_extended: bool) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         reader.lenenc_bytes("catalog")?;
         let mut text = |field| reader.lenenc_bytes(field).map(|text| payload.slice_ref(text));
@@ -145,7 +155,7 @@ impl ColumnDefinition {
         };
         let mut behind = reader;
         let added = behind.lenenc_bytes("extended metadata").ok();
-        let extended = added.filter(|_| !is_end(reader) && is_end(behind));
+        let extended = added.filter(|_| may_be_extended && !is_end(reader) && is_end(behind));
         if extended.is_some() {
             reader = behind;
         }

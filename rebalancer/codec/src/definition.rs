@@ -5,6 +5,7 @@ mod constant_defaults;
 mod defaults;
 mod shown;
 
+pub use constant_defaults::stored_default_clauses;
 pub use defaults::keeping_defaults;
 
 use crate::{

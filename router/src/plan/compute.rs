@@ -215,8 +215,8 @@ pub struct TempTableSpec {
     pub has_periods: bool,
     /// Its generated columns are ordinary ones, whose values are fetched.
     pub is_materialized: bool,
-    /// The statement may use the default of a FLOAT column, which servers round in a copied definition.
-    pub needs_float_default: bool,
+    /// The statement may use a default that a server rounds, or computes again, in a copied definition.
+    pub needs_exact_defaults: bool,
     /// Invisible columns that hold each row's MATCH relevance.
     pub searches: Vec<String>,
 }

@@ -20,13 +20,23 @@ mod slow {
         word VARCHAR(9) CHARACTER SET latin1 DEFAULT (IF('a' = 'A', 'x', 'z')), \
         member ENUM('x', 'y') DEFAULT (IF('a' = 'A', 'x', 'y')), \
         fraction DOUBLE DEFAULT (IF('a' = 'A', 1, 1.2345678)), bits BIT(4) DEFAULT (2 + ('a' = 'A')), \
-        span TIME DEFAULT (SEC_TO_TIME(1.9)), third DECIMAL(5, 2) DEFAULT (1 / 3), \
+        span TIME DEFAULT (SEC_TO_TIME(1.9)), third DECIMAL(20, 10) DEFAULT (1 / 3), \
         chance INT NOT NULL DEFAULT (FLOOR(RAND() * 2)), day_name CHAR(9) NOT NULL DEFAULT (DAYNAME(20200101)), \
         document VARCHAR(20) DEFAULT (JSON_OBJECT('a', TRUE))";
     const VALUES: &str = "UNIX_TIMESTAMP(moment), same, ISNULL(missing), HEX(word), member, \
         fraction * 1e0, bits + 0, span, third, document";
-    const EXPECTED: [&str; 10] =
-        ["1893438000", "0", "1", "7A", "y", "1.2345678", "2", "00:00:02", "0.33", r#"{"a": true}"#];
+    const EXPECTED: [&str; 10] = [
+        "1893438000",
+        "0",
+        "1",
+        "7A",
+        "y",
+        "1.2345678",
+        "2",
+        "00:00:02",
+        "0.3333333330",
+        r#"{"a": true}"#,
+    ];
 
     async fn assert_kept(client: &mut Conn, table: &str) -> Result<()> {
         let ids = Vec::from_iter((100..130).map(|id| format!("({id})"))).join(", ");
@@ -50,6 +60,7 @@ mod slow {
             &format!("CREATE TABLE moved (id INT PRIMARY KEY, {COLUMNS}) SHARD BY HASH (id)"),
             &format!("CREATE TABLE emptied (id INT PRIMARY KEY, {COLUMNS}) SHARD BY HASH (id)"),
             &format!("CREATE TABLE keyless (id INT, {COLUMNS})"),
+            &format!("CREATE TABLE copied (id INT PRIMARY KEY, {COLUMNS}) BROADCAST"),
             "INSERT INTO moved (id) VALUES (1), (2), (3)",
             "INSERT INTO emptied (id) VALUES (1), (2), (3)",
         ];
@@ -58,21 +69,36 @@ mod slow {
         let changes = ["TRUNCATE d.emptied", "ALTER TABLE d.keyless SHARD BY HASH (id)"];
         sql::run(&mut client, &changes).await?;
 
-        ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+        for table in ["moved", "emptied", "keyless", "copied"] {
+            assert_kept(&mut client, table).await.context("changed")?;
+        }
+        let id = back_up(&cluster, &[]).await?;
+
+        let add = ["shard", "add", "s3", "--local"];
+        for table in ["copied", "moved"] {
+            let refusal = ends_with(&cluster, 5, &add).await?;
+            ensure!(refusal.contains(&format!("a default of d.{table} ")), "{refusal}");
+            let remedy = refusal.split_once("then retry: ").context("no remedy")?.1;
+            sql::run(&mut client, &[remedy.trim()]).await?;
+        }
+        ends_with(&cluster, 0, &add).await?;
         let rebalance = ["rebalance", "start", "--all", "--until", "finished", "--yes"];
         ends_with(&cluster, 0, &rebalance).await?;
-        for table in ["moved", "emptied", "keyless"] {
-            assert_kept(&mut client, table).await.context("moved")?;
-        }
+        sql::run(&mut client, &["ALTER TABLE d.moved ADD n INT"]).await?;
+        assert_kept(&mut client, "moved").await.context("moved")?;
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
-        let damage = ["ALTER TABLE d.keyless MODIFY same INT DEFAULT ('a' = 'A')"];
+
+        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
+        assert_kept(&mut client, "moved").await.context("restored")?;
+
+        // Only the stored values differ.
+        let create = "CREATE TABLE d.late (id INT PRIMARY KEY, same INT DEFAULT ('a' = 'A'))";
+        sql::run(&mut client, &[SESSION, create]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+        let damage = ["ALTER TABLE d.late MODIFY same INT DEFAULT ('a' = 'A')"];
         sql::run(&mut cluster.connect_shard("s3").await?, &damage).await?;
         ensure!(!cluster.command("inspect", &["data", "check"]).await?.status.success());
-        sql::run(&mut client, &["DROP TABLE d.keyless"]).await?;
-
-        let id = back_up(&cluster, &[]).await?;
-        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
-        assert_kept(&mut client, "moved").await.context("restored")
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

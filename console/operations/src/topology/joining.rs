@@ -72,6 +72,12 @@ impl Topology {
             return Err(OperationError::precondition("exists", message));
         }
         Box::pin(self.control.require_equal_copies()).await?;
+        let catalog = self.control.catalog();
+        if let Some(shard) = catalog.shards.values().find(|shard| !catalog.is_joining(shard.id)) {
+            let mut server = self.control.server(&shard.name, &shard.primary).await?;
+            Box::pin(new_settings::refuse_changed_defaults(&catalog, &mut server)).await?;
+        }
+        drop(catalog);
         let (primary, replicas) = self.new_server(request).await?;
         // Only that server was checked for data, which the copy would overwrite.
         if let Some(shard) = known.as_ref().filter(|shard| shard.primary != primary) {

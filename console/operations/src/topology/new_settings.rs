@@ -4,12 +4,15 @@
 use crate::counters::Definitions;
 use shardline_admin::{error::OperationError, server::Server, server_defaults};
 use shardline_codec::{
+    ReadError,
     built_in_functions::hidden,
     default_collations::{ChangedDefault, DefaultCollations},
+    definition::stored_default_clauses,
 };
 use shardline_model::{
     catalog::Catalog,
     result_settings::{ChangedSetting, ResultSettings},
+    sql::quote_qualified,
 };
 
 /// Gives a server that the cluster has just started the sessions' defaults of the `existing` one. Both
@@ -27,6 +30,35 @@ pub(super) async fn refuse_differing(
     refuse_other_collations(new, existing).await?;
     refuse_other_variables(new, existing).await?;
     refuse_other_functions(catalog, new, existing).await
+}
+
+/// Refuses a table whose default expression would have another value on a new server. With that
+/// value in its place, the shards would disagree after the next `ALTER TABLE`.
+pub(super) async fn refuse_changed_defaults(
+    catalog: &Catalog,
+    existing: &mut Server,
+) -> Result<(), OperationError> {
+    const NO_SUCH_TABLE: u16 = 1146;
+    for table in catalog.tables().filter(|it| !it.is_view()) {
+        let (database, name) = (&table.database, &table.name);
+        let clauses = match stored_default_clauses(&mut Definitions(existing), database, name).await
+        {
+            Err(ReadError::Query(error)) if error.server_number() == Some(NO_SUCH_TABLE) => {
+                continue;
+            }
+            read => {
+                read.map_err(|it| it.into_error(|it| OperationError::failed("definition", it)))?
+            }
+        };
+        if let Some(clauses) = clauses.strip_prefix(',') {
+            let message =
+                format!("a default of {database}.{name} would have another value on a new server");
+            let alter = format!("ALTER TABLE {}{clauses}", quote_qualified(database, name));
+            return Err(OperationError::precondition("definition", message)
+                .hint(format!("give it its present value, then retry: {alter}")));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses a server with other [`ResultSettings`].

@@ -3,8 +3,8 @@
 
 use super::table_set::TableSet;
 use crate::{
+    cluster::context::Shared,
     cluster::schema::full_name,
-    config::Limits,
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -23,6 +23,7 @@ use shardline_model::{
 use shardline_router::plan::{Compute, Fetch, FetchColumn};
 use std::{
     mem,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -45,6 +46,7 @@ pub(super) enum PendingLoad {
 pub(crate) struct ComputeConnection {
     pub(in crate::execute) connection: PooledConnection,
     name: String,
+    pub(super) shared: Arc<Shared>,
     pub(super) tables: TableSet,
     pub(super) deferred: StatementBatch,
     /// The state for loading rows, which the connection returns to the pool with.
@@ -74,9 +76,10 @@ impl ComputeConnection {
     /// With `planned`, the catalog's last epoch that affected plans, tables are reused and kept.
     pub(super) fn new(
         mut connection: PooledConnection,
-        limits: &Limits,
+        shared: &Arc<Shared>,
         planned: Option<Epoch>,
     ) -> Self {
+        let limits = &shared.settings().config.limits;
         connection.set_scratch(true);
         let (tables, stale) = TableSet::new(mem::take(connection.kept_tables()), planned);
         let mut deferred = StatementBatch::default();
@@ -84,6 +87,7 @@ impl ComputeConnection {
         ComputeConnection {
             name: connection.shard_name().to_string(),
             connection,
+            shared: shared.clone(),
             tables,
             deferred,
             filling: None,

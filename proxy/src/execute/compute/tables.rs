@@ -102,7 +102,7 @@ impl ComputeConnection {
         // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
         if fetch.temp_table.has_periods
             || fetch.temp_table.is_materialized
-            || fetch.temp_table.needs_float_default
+            || fetch.temp_table.needs_exact_defaults
             || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
         {
             let why = SqlError::internal(format!("cannot read the definition of table {real}"));
@@ -337,7 +337,7 @@ impl ComputeConnection {
         let shown = Box::pin(exact_definition::correct(self, table, shown)).await?;
         // MySQL's DEFAULT() rejects the expression that protects a FLOAT default from later statements.
         let mut spec = fetch.temp_table.clone();
-        spec.needs_float_default &= fetch.locked
+        spec.needs_exact_defaults &= fetch.locked
             || !(fetch.unique.is_empty() && fetch.unkeyed.is_empty() && spec.searches.is_empty());
         self.run(&definition::temporary(&shown, &full, &spec, fetch.locked).ok_or(why)?).await?;
         match self.global_unique_key_clauses(fetch).strip_prefix(',') {
@@ -360,6 +360,10 @@ impl shardline_codec::Query for ComputeConnection {
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<shardline_codec::Row>, Failure> {
         Ok(ComputeConnection::query(self, &String::from_utf8_lossy(sql)).await?.rows)
+    }
+
+    fn endpoint(&self) -> Option<shardline_codec::Endpoint> {
+        exact_definition::endpoint_of(&self.shared, self.connection.shard())
     }
 }
 

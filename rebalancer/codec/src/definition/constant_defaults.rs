@@ -14,17 +14,36 @@ use shardline_model::{
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_mysql::connection::{Connection, Error};
+use shardline_syntax::ddl::set_default;
 use std::ops::Range;
 
 const PROBE: &str = "_shardline_default";
 
 /// A default whose expression does not give the stored value.
 pub(super) struct ChangedDefault {
-    pub(super) column: String,
+    column: String,
     /// The expression's place in the printed definition.
     pub(super) span: Range<usize>,
     /// A default that has the stored value in every session.
     pub(super) exact: String,
+}
+
+/// Returns the `ALTER TABLE` clauses, each after a comma, that replace such expressions by their values.
+///
+/// # Errors
+/// A statement fails, as when the table does not exist.
+pub async fn stored_default_clauses<Q: Query>(
+    server: &mut Q,
+    database: &str,
+    table: &str,
+) -> Result<String, ReadError<Q::Error>> {
+    let show = format!("SHOW CREATE TABLE {}", quote_qualified(database, table));
+    let create = server.query(show.as_bytes()).await?.concat();
+    let Ok(shown) = PrintedTable::parse(bytes(&create, 1).to_vec()) else {
+        return Ok(String::new());
+    };
+    let changed = changed_defaults(server, (database, table), &shown).await?;
+    Ok(changed.iter().map(|it| set_default(&it.column, &it.exact)).collect())
 }
 
 /// Returns the defaults that a copy of `shown` would change. Most tables need no query for that.
@@ -34,7 +53,9 @@ pub(super) async fn changed_defaults<Q: Query>(
     shown: &PrintedTable,
 ) -> Result<Vec<ChangedDefault>, ReadError<Q::Error>> {
     let has_any = shown.columns.iter().any(|it| it.constant_default(&shown.sql).is_some());
-    let Some(endpoint) = has_any.then(|| server.endpoint()).flatten() else {
+    // Another connection does not see a temporary table.
+    let is_wanted = has_any && !shown.sql.starts_with(b"CREATE TEMPORARY ");
+    let Some(endpoint) = is_wanted.then(|| server.endpoint()).flatten() else {
         return Ok(Vec::new());
     };
     let read = async {

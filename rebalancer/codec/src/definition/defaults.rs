@@ -1,6 +1,6 @@
 //! Reads the stored defaults of columns, and keeps them through an `ALTER TABLE`.
 
-use super::{changed_defaults, shown::PrintedTable};
+use super::stored_default_clauses;
 use crate::{ColumnCodec, Query, ReadError, query::text};
 use shardline_lexer::SqlMode;
 use shardline_model::sql::{quote_identifier, quote_string};
@@ -32,11 +32,9 @@ pub async fn keeping_defaults<Q: Query>(
         }
     }
     if let Some(database) = &name.database
-        && let Ok(printed) = PrintedTable::parse(create.into_bytes())
+        && shown.columns().any(|it| it.constant_default(create.as_bytes()).is_some())
     {
-        for default in changed_defaults(server, (database, &name.table), &printed).await? {
-            kept += &set_default(&default.column, &default.exact);
-        }
+        kept += &stored_default_clauses(server, database, &name.table).await?;
     }
     Ok(kept)
 }

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     expand::shadowed,
+    lexer::SqlMode,
     plan::{
         Fetch, FullCopyLocation, IndexRoute, KeyOwner, KeyedColumn, ReferenceScan, SemiJoinFilter,
         SemiJoinSource, ShardStatement, TableName, TempTableSpec, TopRows,
@@ -20,7 +21,7 @@ use crate::{
     template::BindInput,
 };
 use shardline_model::{
-    catalog::{Catalog, Table, TableKind},
+    catalog::{Catalog, Column, Table, TableKind},
     id::ShardId,
     sql::{quote_identifier, quote_qualified},
 };
@@ -64,11 +65,11 @@ impl FetchBuilder<'_> {
                     .table
                     .generated_columns()
                     .any(|(column, _)| fetched.columns.iter().any(|it| it.name == column.name)),
-                needs_float_default: columns.iter().any(|it| {
-                    it.type_name() == "float"
-                        && it.default.as_ref().is_some_and(|it| it != "NULL" && it != "0")
-                }) && (fetched.lock == Some(FetchLock::Update)
-                    || self.input.sql.windows(7).any(|it| it.eq_ignore_ascii_case(b"DEFAULT"))),
+                needs_exact_defaults: columns
+                    .iter()
+                    .any(|it| may_change_default(it, self.written.values.mode))
+                    && (fetched.lock == Some(FetchLock::Update)
+                        || self.input.sql.windows(7).any(|it| it.eq_ignore_ascii_case(b"DEFAULT"))),
                 searches: fetched.searches.iter().map(|one| one.column.clone()).collect(),
             },
             table: renamed.unwrap_or(real),
@@ -387,4 +388,14 @@ impl FetchedTable {
     pub(super) fn can_fetch_per_reference(&self) -> bool {
         !self.whole && (self.references.len() == 1 || identifies_row(&self.table, |_| true))
     }
+}
+
+/// Whether `CREATE TABLE .. LIKE` may give the column another default.
+fn may_change_default(column: &Column, mode: SqlMode) -> bool {
+    let Some(default) = column.default.as_deref() else { return false };
+    let is_constant_expression = mode.is_mariadb()
+        && default.ends_with(')')
+        && !default.contains('`')
+        && !["current_", "uuid"].iter().any(|it| default.starts_with(it));
+    is_constant_expression || (column.type_name() == "float" && !["NULL", "0"].contains(&default))
 }
