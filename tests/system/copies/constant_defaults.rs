@@ -3,14 +3,17 @@
 mod slow {
     use crate::{
         copies::backup::{back_up, restore},
+        durability::server_dump::purge_first_binlog,
         operations::ends_with,
     };
     use anyhow::{Context, Result, ensure};
-    use mysql_async::Conn;
+    use mysql_async::{Conn, prelude::Queryable};
     use shardline_tests::{
         UpCluster,
         import::{ImportCommand, Source},
         sql,
+        timing::HANG,
+        wait,
     };
 
     const SESSION: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_bin, time_zone = '+05:00', \
@@ -99,6 +102,31 @@ mod slow {
         sql::run(&mut cluster.connect_shard("s3").await?, &damage).await?;
         ensure!(!cluster.command("inspect", &["data", "check"]).await?.status.success());
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_ddl_that_would_give_a_replica_another_default_is_refused() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (mut creator, mut client) = (cluster.connect().await?, cluster.connect().await?);
+        let create = format!("CREATE TABLE d.t (id INT PRIMARY KEY, {COLUMNS})");
+        sql::run(&mut creator, &[SESSION, "CREATE DATABASE d", &create]).await?;
+        purge_first_binlog(&cluster, "s1").await?;
+        ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
+
+        let alter = "ALTER TABLE d.t ADD n INT";
+        let refusal = client.query_drop(alter).await.expect_err("another value").to_string();
+        let clauses = refusal.split_once("by adding: ").context("no remedy")?.1;
+        let clauses = clauses.strip_suffix('\'').context("no end")?.trim_end_matches('.');
+        sql::run(&mut client, &[format!("{alter}, {clauses}")]).await?;
+
+        let quotient = "CREATE TABLE d.q (n DECIMAL(20, 15) DEFAULT (1 / 3))";
+        sql::run(&mut creator, &["SET div_precision_increment = 12"]).await?;
+        assert_eq!(sql::error_of(&mut creator, quotient).await?, 1235);
+        sql::run(&mut client, &[quotient, "ALTER TABLE d.q ADD m INT"]).await?;
+
+        let switch = ["shard", "switchover", "s1", "--to", "s1-r1", "--yes"];
+        wait::until("the replica is promoted", HANG, || ends_with(&cluster, 0, &switch)).await?;
+        assert_kept(&mut cluster.connect().await?, "t").await
     }
 
     #[tokio::test(flavor = "multi_thread")]

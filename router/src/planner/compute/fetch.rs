@@ -393,9 +393,6 @@ impl FetchedTable {
 /// Whether `CREATE TABLE .. LIKE` may give the column another default.
 fn may_change_default(column: &Column, mode: SqlMode) -> bool {
     let Some(default) = column.default.as_deref() else { return false };
-    let is_constant_expression = mode.is_mariadb()
-        && default.ends_with(')')
-        && !default.contains('`')
-        && !["current_", "uuid"].iter().any(|it| default.starts_with(it));
-    is_constant_expression || (column.type_name() == "float" && !["NULL", "0"].contains(&default))
+    (mode.is_mariadb() && column.may_have_constant_default())
+        || (column.type_name() == "float" && !["NULL", "0"].contains(&default))
 }

@@ -3,7 +3,7 @@
 
 use super::{
     change::{SchemaChangeSpec, object},
-    check_database,
+    check_database, constant_defaults,
     dry_run::{self, AlterDryRun},
     global_index,
     online::Alteration,
@@ -81,6 +81,9 @@ pub(super) async fn prepare(
     let (sql, tried) =
         Box::pin(super::implicit_indexes::dry_run_alter(exec, catalog, (table, now), sql)).await?;
     let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
+    constant_defaults::check_replayable(exec, &definition.columns, &after).await?;
+    let result = (&definition.columns[..], &*after);
+    Box::pin(constant_defaults::check_kept(exec, (catalog, old), &written, result)).await?;
     let numbered = definition.auto_increment.map(|at| &*definition.columns[at].name);
     let sql = match mode.is_mariadb() {
         true => sql,

@@ -1,0 +1,90 @@
+//! MariaDB computes a constant default expression in each CREATE and ALTER. Refuses those after which
+//! a replica or a recovery would have another value than the primary.
+
+use super::{dry_run, prepare::first_shard, replay_safety::try_forbid_replay};
+use crate::{
+    cluster::schema::name_of,
+    error::{SqlError, failure::Failure},
+    execute::Executor,
+};
+use shardline_model::{
+    catalog::{Catalog, Column, Table},
+    replay::{self, UNLOGGED_VARIABLES},
+    sql::quote_identifier,
+};
+use shardline_syntax::ddl::{AlterSpec, AlterTable, ShownTable};
+
+/// Returns what an `exact` definition has in place of a column's default expression, if anything.
+fn substitute<'t>(exact: &ShownTable<'t>, column: &Column) -> Option<&'t str> {
+    let printed = column.default.as_deref().filter(|_| column.may_have_constant_default())?;
+    let found = exact.columns().find(|it| it.name == column.name)?;
+    let value = found.default_value().map_or("NULL", |span| exact.text[span].trim());
+    let is_value = !found.has_default_expression() || value.starts_with("from_unixtime(");
+    (is_value && value != printed).then_some(value)
+}
+
+/// Refuses a value that depends on a session variable which the binary log omits.
+pub(super) async fn check_replayable(
+    exec: &Executor,
+    columns: &[Column],
+    exact: &str,
+) -> Result<(), SqlError> {
+    let exact = ShownTable::parse(exact);
+    for column in columns.iter().filter(|_| exec.mode.is_mariadb()) {
+        let expression = column.default.as_deref().unwrap_or_default();
+        let mut variables = UNLOGGED_VARIABLES.iter();
+        if let Some(variable) = variables
+            .find(|it| exec.state.variable(it.name).is_some() && expression.contains(it.operator))
+            && let Some(value) = substitute(&exact, column)
+            && !try_forbid_replay(&exec.shared).await
+        {
+            let reason = format!(
+                "the default of column '{}' depends on this session's {}, which replicas do not get",
+                column.name, variable.name
+            );
+            return Err(SqlError::not_supported(reason, format!("write it as DEFAULT {value}")));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses an ALTER that gives an unchanged expression another value, if a dump has had to replace
+/// that expression. `columns` and `exact` describe the table afterwards.
+pub(super) async fn check_kept(
+    exec: &mut Executor,
+    (catalog, table): (&Catalog, &Table),
+    alter: &AlterTable,
+    (columns, exact): (&[Column], &str),
+) -> Result<(), Failure> {
+    let is_redefined = |column: &Column| {
+        let is_it = |name: &str| name.to_lowercase() == column.name.to_lowercase();
+        alter.specs.iter().any(|it| matches!(it, AlterSpec::Change { from, .. } if is_it(from)))
+    };
+    let is_kept = |old: &&Column| {
+        old.may_have_constant_default()
+            && !is_redefined(old)
+            && columns.iter().any(|new| (&new.name, &new.default) == (&old.name, &old.default))
+    };
+    let kept = Vec::from_iter(table.columns.iter().filter(is_kept));
+    if kept.is_empty() || !exec.mode.is_mariadb() || !replay::is_in_use(catalog) {
+        return Ok(());
+    }
+
+    let before = dry_run::definition_text(exec, first_shard(catalog)?, &name_of(table)).await?;
+    let (before, after) = (ShownTable::parse(&before), ShownTable::parse(exact));
+    let changed = kept.into_iter().filter_map(|column| {
+        let value =
+            substitute(&before, column).filter(|it| Some(*it) != substitute(&after, column))?;
+        Some(format!("ALTER {} SET DEFAULT {value}", quote_identifier(&column.name)))
+    });
+    let clauses = Vec::from_iter(changed).join(", ");
+    if clauses.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "this session would compute another value for a default expression of '{}', which a replica \
+         or a recovery may not",
+        table.name
+    );
+    Err(SqlError::not_supported(reason, format!("keep the value by adding: {clauses}")).into())
+}
