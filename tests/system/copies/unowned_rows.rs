@@ -185,6 +185,16 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_row_overwrites_its_copy_beside_a_unique_key_with_its_primary_key() -> Result<()> {
+        let columns = "id INT PRIMARY KEY, k INT, UNIQUE (k, v, id)";
+        let mut pair = Pair::start(columns, Job::Reshard).await?;
+        for key in 1..=4 {
+            pair.write_each(&format!("UPDATE t SET v = {key}, n = n + 1 WHERE id = #")).await?;
+        }
+        pair.end(Job::Reshard).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn ignore_does_not_skip_a_row_for_the_copy_of_a_deleted_one() -> Result<()> {
         let mut pair = Pair::start("id INT PRIMARY KEY, k INT", Job::Reshard).await?;
         let client = &mut pair.clients[0];
