@@ -33,6 +33,10 @@ pub const COUNTER_BITS: u32 = 22;
 /// Maximum bytes of a statement kept for SHOW PROCESSLIST.
 pub const STATEMENT_BYTES_MAX: usize = 4_096;
 
+/// The entry of a statement that runs as several, and of its transaction. An import's switch waits for
+/// it. No shard has this id, so data moves ignore it.
+pub const COMPOUND: ShardId = ShardId(0);
+
 /// The command shown for an idle session.
 const SLEEP: &str = "Sleep";
 /// The state of a session whose statement waits for a hold.
@@ -332,7 +336,7 @@ impl SessionEntry {
             .branches
             .lock()
             .iter()
-            .filter(|it| it.0 != ShardId(0))
+            .filter(|it| it.0 != COMPOUND)
             .map(|it| name(it.0))
             .collect();
         if !shards.is_empty() {

@@ -20,6 +20,7 @@ use shardline_model::{
     id::{Epoch, MoveId, ShardId},
     reshard::{Transfer, TransferKind},
 };
+use shardline_registry::COMPOUND;
 use shardline_router::{
     plan::{Plan, Single, Target},
     template::{BindInput, Template},
@@ -29,10 +30,6 @@ use std::time::{Duration, Instant};
 
 /// A transaction's shards, each with an epoch no newer than that of its first statement there.
 pub(crate) type EnteredShards = SmallVec<(ShardId, Epoch), 4>;
-
-/// The entry of a statement that runs as several, and of its transaction. An import's switch waits for
-/// it. No shard has this id, so data moves ignore it.
-pub(super) const COMPOUND: ShardId = ShardId(0);
 
 /// Interval between attempts to release an expired hold.
 const AGAIN_AFTER: Duration = Duration::from_millis(20);

@@ -1,14 +1,11 @@
 //! Connects a session to [`shardline_passthrough`], for statements on a database that is being
 //! imported.
 
-use super::{
-    cutover_wait::COMPOUND,
-    planned::{AnnotatedPlan, PlanObstacle},
-};
+use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
     cluster::{
         peers::PEER_USER,
-        registry::{WAITING_FOR_CUTOVER, WAITING_FOR_JOB},
+        registry::{COMPOUND, WAITING_FOR_CUTOVER, WAITING_FOR_JOB},
         schema::texts,
     },
     error::{SqlError, failure::Failure},
