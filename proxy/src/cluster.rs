@@ -20,6 +20,7 @@ pub(crate) mod schema_change;
 pub(crate) mod self_checks;
 pub(crate) mod sessions;
 pub(crate) mod stream;
+pub(crate) mod table_cache;
 pub(crate) mod table_locks;
 
 pub use shardline_registry as registry;

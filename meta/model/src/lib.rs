@@ -17,6 +17,7 @@ pub mod catalog;
 pub mod change;
 mod collation;
 pub mod column_type;
+pub mod default_expression;
 pub mod definer;
 pub mod details;
 pub mod differing_replicas;

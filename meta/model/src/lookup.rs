@@ -82,14 +82,6 @@ impl Catalog {
 }
 
 impl Column {
-    /// Whether its default is an expression that MariaDB may compute once, instead of for each row.
-    pub fn may_have_constant_default(&self) -> bool {
-        self.default.as_deref().is_some_and(|default| {
-            let is_per_row = ["current_", "uuid"].iter().any(|it| default.starts_with(it));
-            default.ends_with(')') && !default.contains('`') && !is_per_row
-        })
-    }
-
     /// Returns the type of a variable that holds the column's values.
     pub fn variable_type(&self) -> String {
         let declared = match self.type_name() {

@@ -104,6 +104,55 @@ mod slow {
         Ok(())
     }
 
+    /// Runs an ALTER that is refused at first, with the clauses that the refusals show.
+    async fn run_with_remedy(client: &mut Conn, alter: &str) -> Result<()> {
+        let mut statement = alter.to_owned();
+        for _ in 0..COLUMNS.matches("DEFAULT").count() {
+            let Err(refusal) = client.query_drop(&statement).await else { break };
+            let refusal = refusal.to_string();
+            let clauses = refusal.split_once("by adding: ").context(refusal.clone())?.1;
+            let clauses = clauses.strip_suffix('\'').context("no end")?.trim_end_matches('.');
+            statement = format!("{statement}, {clauses}");
+        }
+        ensure!(statement != alter, "{alter} was accepted");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_ddl_computes_a_default_in_its_own_session_on_every_shard() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "USE d"]).await?;
+        let changes = [
+            ("ALTER TABLE t ADD m INT", "t"),
+            ("CREATE INDEX i ON t (n)", "t"),
+            ("OPTIMIZE TABLE t", "t"),
+            ("CREATE TABLE u LIKE t", "u"),
+        ];
+        let sessions = [(12, 4, "0.333333333333333"), (4, 12, "0.333333333000000")];
+        for (change, table) in changes {
+            for (own, opener, expected) in sessions {
+                let setup = [
+                    "DROP TABLE IF EXISTS t, u",
+                    &format!("SET div_precision_increment = {own}"),
+                    "CREATE TABLE t (id INT PRIMARY KEY, n DECIMAL(20, 15) DEFAULT (1 / 3)) SHARD BY HASH (id)",
+                ];
+                sql::run(&mut client, &setup).await?;
+                let set = format!("SET div_precision_increment = {opener}");
+                let open = [&set, "FLUSH LOCAL TABLES d.t", "SELECT * FROM d.t"];
+                sql::run(&mut cluster.connect_shard("s2").await?, &open).await?;
+
+                let ids = Vec::from_iter((0..30).map(|id| format!("({id})"))).join(", ");
+                sql::run(&mut client, &[change, &format!("INSERT INTO {table} (id) VALUES {ids}")])
+                    .await?;
+                let found =
+                    sql::rows(&mut client, &format!("SELECT DISTINCT n FROM {table}")).await?;
+                assert_eq!(found, [[expected]], "{change} with {own}");
+            }
+        }
+        Ok(())
+    }
+
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_ddl_that_would_give_a_replica_another_default_is_refused() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
@@ -113,19 +162,28 @@ mod slow {
         purge_first_binlog(&cluster, "s1").await?;
         ends_with(&cluster, 0, &["shard", "add-replica", "s1", "--local"]).await?;
 
+        let index = "CREATE INDEX i ON d.t (same)";
+        assert_eq!(sql::error_of(&mut client, index).await?, 1235);
         let alter = "ALTER TABLE d.t ADD n INT";
-        let refusal = client.query_drop(alter).await.expect_err("another value").to_string();
-        let clauses = refusal.split_once("by adding: ").context("no remedy")?.1;
-        let clauses = clauses.strip_suffix('\'').context("no end")?.trim_end_matches('.');
-        sql::run(&mut client, &[format!("{alter}, {clauses}")]).await?;
+        run_with_remedy(&mut client, alter).await?;
 
         let quotient = "CREATE TABLE d.q (n DECIMAL(20, 15) DEFAULT (1 / 3))";
         sql::run(&mut creator, &["SET div_precision_increment = 12"]).await?;
         assert_eq!(sql::error_of(&mut creator, quotient).await?, 1235);
         sql::run(&mut client, &[quotient, "ALTER TABLE d.q ADD m INT"]).await?;
 
+        let create =
+            format!("CREATE TABLE d.o (id INT PRIMARY KEY, {COLUMNS}) PARTITION BY KEY ()");
+        sql::run(&mut creator, &["SET div_precision_increment = DEFAULT", &create]).await?;
+        for optimize in ["ALTER TABLE d.o OPTIMIZE PARTITION p0", "OPTIMIZE LOCAL TABLE d.q, d.o"] {
+            assert_eq!(sql::error_of(&mut client, optimize).await?, 1235, "{optimize}");
+        }
+        run_with_remedy(&mut client, "ALTER TABLE d.o FORCE").await?;
+        sql::run(&mut client, &["OPTIMIZE TABLE d.q, d.o"]).await?;
+
         let switch = ["shard", "switchover", "s1", "--to", "s1-r1", "--yes"];
         wait::until("the replica is promoted", HANG, || ends_with(&cluster, 0, &switch)).await?;
+        assert_kept(&mut cluster.connect().await?, "o").await?;
         assert_kept(&mut cluster.connect().await?, "t").await
     }
 

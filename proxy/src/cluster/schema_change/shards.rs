@@ -3,8 +3,11 @@
 
 use super::{attempt_lock, log::is_transient, settings, unlogged_settings::with_settings};
 use crate::{
-    cluster::{context::Shared, schema::WARNINGS_SQL},
-    error::{SqlError, failure::BackendFailure},
+    cluster::{context::Shared, schema::WARNINGS_SQL, table_cache},
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
 };
 use shardline_backend::{
     ConnClass, ConnRequest, TextLimits, TextResult,
@@ -319,7 +322,7 @@ pub(super) async fn run_own(
 pub(super) async fn run(
     shared: &Shared,
     shard: ShardId,
-    SchemaChange { id, work, online, .. }: &SchemaChange,
+    SchemaChange { id, work, online, objects, .. }: &SchemaChange,
     way: Direction,
 ) -> Result<TextResult, ShardFailure> {
     let (mut state, sql) = match (way, &work.back) {
@@ -334,7 +337,25 @@ pub(super) async fn run(
         let seconds = own.map_or(ONLINE_LOCK_WAIT_S, |own| ONLINE_LOCK_WAIT_S.min(own));
         let _ = state.set_variable("lock_wait_timeout", SqlLiteral::integer(seconds));
     }
+    reopen_tables(shared, shard, objects).await?;
     send(shared, (shard, *id), state, sql, way).await
+}
+
+async fn reopen_tables(
+    shared: &Shared,
+    shard: ShardId,
+    objects: &BTreeSet<SchemaObject>,
+) -> Result<(), ShardFailure> {
+    let catalog = Catalog::clone(&shared.meta.catalog());
+    for object in objects {
+        let SchemaObject::Table(database, name) = object else { continue };
+        let Some(table) = catalog.table(database, name) else { continue };
+        table_cache::reopen(shared, shard, table).await.map_err(|failure| match failure {
+            Failure::Sql(error) if error.is_from_server() => ShardFailure::ServerError(error),
+            _ => ShardFailure::Lost(format!("cannot flush table '{name}'")),
+        })?;
+    }
+    Ok(())
 }
 
 async fn send(

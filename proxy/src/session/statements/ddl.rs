@@ -3,7 +3,7 @@
 
 mod algorithm;
 mod alter_table;
-mod constant_defaults;
+pub(super) mod constant_defaults;
 mod create_table;
 mod history_partitions;
 mod implicit_indexes;

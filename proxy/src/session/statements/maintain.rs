@@ -1,12 +1,18 @@
 //! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: run on every shard, with merged results.
 
-use super::{ddl::repair, table_status::counts};
+use super::{
+    ddl::{constant_defaults, repair},
+    table_status::counts,
+};
 use crate::execute::{
     settings::ReadConsistency,
     transaction::{commit::is_guarded, write_set::check_of},
 };
 use crate::{
-    cluster::schema::{codec_of, full_name, name_of, texts},
+    cluster::{
+        schema::{codec_of, full_name, name_of, texts},
+        table_cache,
+    },
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
@@ -19,7 +25,10 @@ use crate::{
 use shardline_backend::{ConnClass, TextLimits, TextResult};
 use shardline_model::{catalog::Catalog, id::ShardId, reshard::RowOwner, sql::quote_identifier};
 use shardline_router::access_set::AccessSet;
-use shardline_router::{lexer::Lexer, plan::TableName};
+use shardline_router::{
+    lexer::{Lexer, SqlMode},
+    plan::TableName,
+};
 use shardline_wire::column::ColumnDefinition;
 
 /// The result columns of all statements except CHECKSUM TABLE.
@@ -38,6 +47,9 @@ pub(super) async fn maintain_tables(
     position: Position,
 ) -> Result<(), Failure> {
     let shards = shards_of(exec, tables)?;
+    if is_optimize(sql, exec.mode) {
+        Box::pin(prepare_rebuild(exec, tables)).await?;
+    }
     if Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
         let mut repaired = Table::of_text(&COLUMNS);
         for name in tables {
@@ -58,6 +70,26 @@ pub(super) async fn maintain_tables(
     }
     let table = joined(answers);
     exec.answer_table(&table, protocol, position)
+}
+
+/// Whether it is OPTIMIZE TABLE, or ALTER TABLE .. OPTIMIZE PARTITION. The word is reserved.
+fn is_optimize(sql: &[u8], mode: SqlMode) -> bool {
+    Lexer::tokenize(sql, mode)
+        .is_ok_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, "OPTIMIZE")))
+}
+
+/// A rebuild computes constant defaults again. All servers must get the same values.
+async fn prepare_rebuild(exec: &mut Executor, tables: &[TableName]) -> Result<(), Failure> {
+    let catalog = Catalog::clone(&exec.catalog());
+    for name in tables {
+        let table = catalog.table(&name.database, &name.table);
+        let Some(table) = table.filter(|_| !exec.temporary.has(name)) else { continue };
+        constant_defaults::check_optimize(exec, &catalog, table).await?;
+        for (shard, _) in asked_shards(exec) {
+            table_cache::reopen(&exec.shared, shard, table).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs CHECKSUM TABLE. A table's checksum is the sum of its row checksums on all shards.

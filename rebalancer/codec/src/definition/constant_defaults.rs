@@ -39,9 +39,9 @@ pub async fn stored_default_clauses<Q: Query>(
 ) -> Result<String, ReadError<Q::Error>> {
     let show = format!("SHOW CREATE TABLE {}", quote_qualified(database, table));
     let create = server.query(show.as_bytes()).await?.concat();
-    let Ok(shown) = PrintedTable::parse(bytes(&create, 1).to_vec()) else {
-        return Ok(String::new());
-    };
+    let shown = PrintedTable::parse(bytes(&create, 1).to_vec()).map_err(|error| {
+        ReadError::Inexact { table: quote_qualified(database, table), reason: error.to_string() }
+    })?;
     let changed = changed_defaults(server, (database, table), &shown).await?;
     Ok(changed.iter().map(|it| set_default(&it.column, &it.exact)).collect())
 }

@@ -31,10 +31,12 @@ pub async fn keeping_defaults<Q: Query>(
             kept += &set_default(column, &exact);
         }
     }
-    if let Some(database) = &name.database
-        && shown.columns().any(|it| it.constant_default(create.as_bytes()).is_some())
-    {
-        kept += &stored_default_clauses(server, database, &name.table).await?;
+    if shown.columns().any(|it| it.constant_default(create.as_bytes()).is_some()) {
+        let database = match name.database {
+            Some(database) => database,
+            None => text(&server.query(b"SELECT DATABASE()").await?.concat(), 0),
+        };
+        kept += &stored_default_clauses(server, &database, &name.table).await?;
     }
     Ok(kept)
 }

@@ -3,6 +3,7 @@
 use super::{Reference, Span};
 use crate::cursor::Cursor;
 use shardline_lexer::TokenKind;
+use shardline_model::default_expression::may_be_constant;
 
 /// A name, a type and attributes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -173,15 +174,10 @@ impl Column {
     /// The default expression in the printed definition `sql`, if MariaDB may have computed its value
     /// once, in the session that last created or altered the table.
     pub fn constant_default(&self, sql: &[u8]) -> Option<Span> {
-        /// The usual functions that it computes for each row.
-        const PER_ROW: [&str; 5] = ["current_", "curdate(", "curtime(", "utc_", "uuid"];
         let span = self.default_value().filter(|_| self.has_default_expression())?;
-        let text = String::from_utf8_lossy(&sql[span.clone()]).to_lowercase();
-        let is_in_row = ["text", "blob", "json"].iter().all(|it| !self.type_name.ends_with(it));
-        (is_in_row
-            && self.reads.is_empty()
-            && PER_ROW.iter().all(|it| !text.trim_start().starts_with(it)))
-        .then(|| span.start + text.len() - text.trim_start().len()..span.end)
+        let text = sql[span.clone()].trim_ascii_start();
+        (self.reads.is_empty() && may_be_constant(&self.type_name, &String::from_utf8_lossy(text)))
+            .then(|| span.end - text.len()..span.end)
     }
 
     /// See [`AttributeKind::Generated`].

@@ -1,9 +1,9 @@
-//! MariaDB computes a constant default expression in each CREATE and ALTER. Refuses those after which
-//! a replica or a recovery would have another value than the primary.
+//! MariaDB computes a constant default expression in each CREATE, ALTER and OPTIMIZE. Refuses those after
+//! which a replica or a recovery would have another value than the primary.
 
 use super::{dry_run, prepare::first_shard, replay_safety::try_forbid_replay};
 use crate::{
-    cluster::schema::name_of,
+    cluster::schema::{full_name, name_of},
     error::{SqlError, failure::Failure},
     execute::Executor,
 };
@@ -13,6 +13,9 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_syntax::ddl::{AlterSpec, AlterTable, ShownTable};
+
+/// The room for a remedy in an error message, which is cut at 512 bytes.
+const CLAUSES_BYTES_MAX: usize = 280;
 
 /// Returns what an `exact` definition has in place of a column's default expression, if anything.
 fn substitute<'t>(exact: &ShownTable<'t>, column: &Column) -> Option<&'t str> {
@@ -77,14 +80,55 @@ pub(super) async fn check_kept(
             substitute(&before, column).filter(|it| Some(*it) != substitute(&after, column))?;
         Some(format!("ALTER {} SET DEFAULT {value}", quote_identifier(&column.name)))
     });
-    let clauses = Vec::from_iter(changed).join(", ");
+    // A statement with the clauses that fit is shown the next ones.
+    let mut bytes = 0;
+    let fitting = changed.enumerate().take_while(|(at, clause)| {
+        bytes += clause.len() + ", ".len();
+        *at == 0 || bytes <= CLAUSES_BYTES_MAX
+    });
+    let clauses = Vec::from_iter(fitting.map(|(_, clause)| clause)).join(", ");
     if clauses.is_empty() {
         return Ok(());
     }
+    Err(other_value(&table.name, format!("keep the value by adding: {clauses}")).into())
+}
+
+/// Refuses an OPTIMIZE TABLE that gives an expression another value. It rebuilds an InnoDB table as an
+/// ALTER does, but the cluster binlog omits it, and so may a shard's.
+pub(in crate::session::statements) async fn check_optimize(
+    exec: &mut Executor,
+    catalog: &Catalog,
+    table: &Table,
+) -> Result<(), Failure> {
+    let columns = Vec::from_iter(table.columns.iter().filter(|it| it.may_have_constant_default()));
+    if columns.is_empty()
+        || table.is_view()
+        || !exec.mode.is_mariadb()
+        || !replay::is_in_use(catalog)
+    {
+        return Ok(());
+    }
+    let (shard, name) = (first_shard(catalog)?, &name_of(table));
+    let before = dry_run::definition_text(exec, shard, name).await?;
+    let before = ShownTable::parse(&before);
+    if !before.has_engine("InnoDB") {
+        return Ok(());
+    }
+
+    let rebuild = format!("ALTER TABLE {} FORCE", full_name(name));
+    let tried =
+        dry_run::dry_run_alter(exec, catalog, shard, (name, name), rebuild.as_bytes()).await?;
+    let after = ShownTable::parse(&tried.texts.1);
+    if columns.iter().all(|it| substitute(&before, it) == substitute(&after, it)) {
+        return Ok(());
+    }
+    Err(other_value(&table.name, format!("rebuild the table with {rebuild}")).into())
+}
+
+fn other_value(table: &str, remedy: String) -> SqlError {
     let reason = format!(
-        "this session would compute another value for a default expression of '{}', which a replica \
-         or a recovery may not",
-        table.name
+        "this session would compute another value for a default expression of '{table}', which a \
+         replica or a recovery may not"
     );
-    Err(SqlError::not_supported(reason, format!("keep the value by adding: {clauses}")).into())
+    SqlError::not_supported(reason, remedy)
 }

@@ -32,6 +32,10 @@ pub(super) async fn prepare(
     adds_row_id: bool,
 ) -> Result<SchemaChangeSpec, Failure> {
     let (table, shard) = (wanted.table, first_shard(catalog)?);
+    let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
+    if let Some(like) = like {
+        crate::cluster::table_cache::reopen(&exec.shared, shard, like).await?;
+    }
     let (mut definition, keys, mut text) = dry_run::dry_run_create(exec, shard, table, sql).await?;
     super::constant_defaults::check_replayable(exec, &definition.columns, &text).await?;
     let sharding =
@@ -74,7 +78,6 @@ pub(super) async fn prepare(
     let new = after.table(&table.database, &table.table).cloned();
     let new = new.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
     shardline_ddl::sharding::check_members(catalog, &new, &ShownTable::parse(&text))?;
-    let like = wanted.like.and_then(|like| catalog.table(&like.database, &like.table));
     for index in like.into_iter().flat_map(|like| catalog.unique_global_indexes(like.id)) {
         let plain = ShownTable::parse(&text)
             .keys()

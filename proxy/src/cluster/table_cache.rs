@@ -1,0 +1,32 @@
+//! MariaDB computes some constant defaults with the variables of whichever session opened the table.
+//! That may be another session on each shard, so DDL that computes them again closes the table first.
+
+use super::{
+    context::Shared,
+    exact_definition::ShardReader,
+    schema::{full_name, name_of},
+};
+use crate::error::failure::Failure;
+use shardline_codec::Query;
+use shardline_model::{
+    catalog::{Column, Table},
+    id::ShardId,
+    replay::UNLOGGED_VARIABLES,
+};
+
+fn depends_on_opener(column: &Column) -> bool {
+    let expression = column.default.as_deref().unwrap_or_default();
+    column.may_have_constant_default()
+        && UNLOGGED_VARIABLES
+            .iter()
+            .any(|it| it.is_fixed_at_open && expression.contains(it.operator))
+}
+
+/// Makes a shard open the table again, if it has such a default.
+pub(crate) async fn reopen(shared: &Shared, shard: ShardId, table: &Table) -> Result<(), Failure> {
+    if table.is_view() || !table.columns.iter().any(depends_on_opener) {
+        return Ok(());
+    }
+    let flush = format!("FLUSH LOCAL TABLES {}", full_name(&name_of(table)));
+    Box::pin(ShardReader::new(shared, shard).query(flush.as_bytes())).await.map(drop)
+}
