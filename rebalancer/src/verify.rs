@@ -15,7 +15,7 @@ use crate::{
 };
 use shardline_codec::definition::TableSchema;
 use shardline_replicate::verify::{
-    Replication, Verifier, differing_element, programs, row_hash,
+    Replication, Verifier, differing_element, missing_index, programs, row_hash,
     virtual_index::{REMEDY, find_local_index},
 };
 use std::{sync::Arc, time::Duration};
@@ -169,8 +169,10 @@ async fn compare_definitions(
     let (database, name) = (&table.definition.database, &table.definition.table);
     let (wanted, found) =
         tokio::join!(sender.read_table(database, name), receiver.read_table(database, name));
-    let wanted = wanted?;
-    let Some(element) = differing_element(&wanted, &found?) else {
+    let (wanted, found) = (wanted?, found?);
+    let element = differing_element(&wanted, &found, sender.version() == receiver.version())
+        .or_else(|| missing_index(&wanted.create, &found.create));
+    let Some(element) = element else {
         return Ok(wanted);
     };
     let reason = format!(

@@ -10,8 +10,8 @@ pub mod virtual_index;
 
 pub use definition::{
     differing_collation, differing_column, differing_dropped_default, differing_element,
-    differing_members, differing_type, has_same_default_collation, has_same_foreign_keys,
-    missing_constraint,
+    differing_members, differing_storage, differing_type, has_same_default_collation,
+    has_same_foreign_keys, missing_constraint, missing_index,
 };
 pub use expression::{differing_column_expression, differing_expression};
 pub use row_hash::row_hash;

@@ -143,6 +143,45 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_changed_definition_on_the_receiver_stops_the_cutover() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let (at, number) =
+            ("at DATETIME DEFAULT CURRENT_TIMESTAMP", "n INT DEFAULT (FLOOR(id / 2))");
+        let create = format!(
+            "CREATE TABLE d.t (id INT PRIMARY KEY, {at}, {number}, KEY k (n)) SHARD BY HASH (id)"
+        );
+        let setup =
+            ["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (1), (2), (3), (4)"];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let start = "rebalance start --table d.t --slots 0-16383 --to s2 --until ready --yes";
+        ends_with(&cluster, 0, &start.split(' ').collect::<Vec<_>>()).await?;
+        let (job, _) = newest_job(&cluster, "ready").await?;
+
+        let mut receiver = cluster.connect_shard("s2").await?;
+        let mut verb = "cutover";
+        for (change, undo, named) in [
+            ("MODIFY at DATETIME", &*format!("MODIFY {at}"), "column 'at'"),
+            ("MODIFY n INT DEFAULT (CEILING(id / 2))", &format!("MODIFY {number}"), "column 'n'"),
+            ("ENGINE=MyISAM", "ENGINE=InnoDB", "the storage engine"),
+            ("PARTITION BY KEY () PARTITIONS 2", "REMOVE PARTITIONING", "the partitioning"),
+            ("DROP KEY k", "ADD KEY k (n)", "index 'k'"),
+        ] {
+            sql::run(&mut receiver, &["SET sql_log_bin = 0", &format!("ALTER TABLE d.t {change}")])
+                .await?;
+            steer(&cluster, verb, &job).await?;
+            let (_, outcome) = newest_job(&cluster, "failed").await?;
+            ensure!(
+                outcome.contains(&format!("{named} is defined differently")),
+                "{change}: {outcome}"
+            );
+            sql::run(&mut receiver, &[format!("ALTER TABLE d.t {undo}")]).await?;
+            verb = "resume";
+        }
+        steer(&cluster, verb, &job).await?;
+        newest_job(&cluster, "watching").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn concurrent_reshards_each_get_their_global_index() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d"]).await?;

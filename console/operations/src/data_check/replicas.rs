@@ -224,7 +224,7 @@ async fn check_table(
     let schema = servers.primary.read_table(database, name).await?;
     servers.catch_up().await?;
     if let Some(element) =
-        differing_element(&schema, &servers.replica.read_table(database, name).await?)
+        differing_element(&schema, &servers.replica.read_table(database, name).await?, false)
     {
         add(format!("{element} is defined differently"));
         return Ok(());

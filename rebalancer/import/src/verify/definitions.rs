@@ -5,9 +5,10 @@ use shardline_codec::definition::TableSchema;
 use shardline_model::import::Side;
 use shardline_replicate::verify::{
     differing_collation, differing_column, differing_dropped_default, differing_expression,
-    differing_members, has_same_default_collation, has_same_foreign_keys, missing_constraint,
+    differing_members, differing_storage, has_same_default_collation, has_same_foreign_keys,
+    missing_constraint, missing_index,
 };
-use shardline_syntax::ddl::{ElementKind, Key, ShownTable};
+use shardline_syntax::ddl::{Key, ShownTable};
 
 impl Link {
     /// `wanted` is the origin's definition, and `found` the target's.
@@ -25,7 +26,7 @@ impl Link {
         let differs_in_family = |wanted: &str, found: &str| {
             differing_expression(wanted, found, has_same_version).is_some()
                 || (is_to_cluster
-                    && (lacks_index(wanted, found) || storage(wanted) != storage(found)))
+                    && missing_index(wanted, found).or(differing_storage(wanted, found)).is_some())
                 || ignores_other_indexes(wanted, found)
                 || differing_dropped_default(wanted, found).is_some()
                 || (has_same_version && !has_same_default_collation(wanted, found))
@@ -38,19 +39,6 @@ impl Link {
             || (has_same_family && differs_in_family(&wanted.create, &found.create))
             || (has_same_family && differing_members(wanted, found).is_some())
     }
-}
-
-/// A table's engine, whether it is partitioned, and its application-time period.
-fn storage(create: &str) -> (Option<String>, bool, Vec<&str>) {
-    let table = ShownTable::parse(create);
-    let periods = table.lines(|it| it.kind == ElementKind::ApplicationPeriod);
-    (table.option("ENGINE").map(|it| it.value.clone()), table.is_partitioned, periods)
-}
-
-/// Statements name indexes, in hints and in ALTER TABLE.
-fn lacks_index(wanted: &str, found: &str) -> bool {
-    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
-    wanted.iter().any(|key| found.iter().all(|it| (&it.name, &it.parts) != (&key.name, &key.parts)))
 }
 
 /// Whether the optimizer may use an index on one side only. A hint that names it fails on the other.

@@ -3,20 +3,49 @@
 
 use super::expression::differing_expression;
 use shardline_codec::definition::{ColumnSchema, TableSchema};
-use shardline_syntax::ddl::{AttributeKind, Column, ShownTable};
+use shardline_syntax::ddl::{AttributeKind, Column, ElementKind, ShownTable};
 use std::{collections::BTreeSet, ops::Range};
 
-/// Describes the first column or constraint in which two servers' tables differ.
-pub fn differing_element(source: &TableSchema, target: &TableSchema) -> Option<String> {
+/// Describes the first column, constraint or storage option in which two servers' tables differ. See
+/// [`differing_expression`] for `have_same_version`.
+pub fn differing_element(
+    source: &TableSchema,
+    target: &TableSchema,
+    have_same_version: bool,
+) -> Option<String> {
     differing_column(source, target)
         .or_else(|| differing_collation(source, target, |one, other| one == other))
         .or_else(|| differing_members(source, target))
         .or_else(|| differing_literals(source, target, inexactly_printed_default))
         .or_else(|| differing_dropped_default(&source.create, &target.create))
         .map(|name| format!("column '{name}'"))
-        .or_else(|| differing_expression(&source.create, &target.create, false))
+        .or_else(|| differing_expression(&source.create, &target.create, have_same_version))
         .or_else(|| missing_constraint(&source.create, &target.create))
         .or_else(|| missing_constraint(&target.create, &source.create))
+        .or_else(|| differing_storage(&source.create, &target.create))
+}
+
+/// Describes how two `CREATE TABLE` statements differ in their engine, partitioning or periods.
+pub fn differing_storage(one: &str, other: &str) -> Option<String> {
+    let [one, other] = [one, other].map(ShownTable::parse);
+    let engines = [&one, &other].map(|it| it.option("ENGINE").map(|it| &it.value));
+    let periods = [&one, &other].map(|it| it.lines(|it| it.kind == ElementKind::ApplicationPeriod));
+    let differences = [
+        (engines[0] != engines[1], "the storage engine"),
+        (one.is_partitioned != other.is_partitioned, "the partitioning"),
+        (one.is_versioned() != other.is_versioned(), "system versioning"),
+        (periods[0] != periods[1], "the application-time period"),
+    ];
+    differences.into_iter().find(|it| it.0).map(|it| it.1.to_owned())
+}
+
+/// Describes an index of `wanted` that `found` lacks. Statements name indexes, in hints and in ALTER TABLE.
+pub fn missing_index(wanted: &str, found: &str) -> Option<String> {
+    let [wanted, found] = [wanted, found].map(|it| ShownTable::parse(it).keys());
+    let mut wanted = wanted.into_iter();
+    wanted
+        .find(|key| found.iter().all(|it| (&it.name, &it.parts) != (&key.name, &key.parts)))
+        .map(|key| format!("index '{}'", key.name))
 }
 
 /// Returns a nullable column that has no default in only one of two exact definitions.
@@ -214,6 +243,17 @@ mod tests {
             ("a binary(1) DEFAULT x'ff'", "a binary(1) DEFAULT x'fe'", Some("column 'a'")),
             ("a float DEFAULT 0.1234567", "a float DEFAULT 0.1234568", Some("column 'a'")),
             ("a date DEFAULT '2020-01-01'", "a date DEFAULT '2020-01-02'", Some("column 'a'")),
+            (
+                "a datetime DEFAULT now()",
+                "a datetime DEFAULT NULL",
+                Some("the definition of column 'a'"),
+            ),
+            ("a char(36) DEFAULT uuid()", "a char(36)", Some("the definition of column 'a'")),
+            (
+                "a datetime DEFAULT current_timestamp()",
+                "a datetime DEFAULT CURRENT_TIMESTAMP",
+                None,
+            ),
             ("a int AUTO_INCREMENT", "a int", Some("column 'a'")),
             ("a int INVISIBLE", "a int", Some("column 'a'")),
             ("a int INVISIBLE", "a int /*!80023 INVISIBLE */", None),
@@ -224,7 +264,11 @@ mod tests {
                 Some("key 'f'"),
             ),
         ] {
-            assert_eq!(differing_element(&table(one), &table(other)).as_deref(), expected, "{one}");
+            assert_eq!(
+                differing_element(&table(one), &table(other), false).as_deref(),
+                expected,
+                "{one}"
+            );
         }
     }
 }

@@ -56,11 +56,23 @@ pub fn differing_column_expression(
     };
     for (one, other) in tables[0].columns().zip(tables[1].columns()) {
         let both = of_column(&tables[0], one).zip(of_column(&tables[1], other));
-        if both.is_some_and(|(one, other)| !are_same(&one, &other)) {
+        if both.is_some_and(|(one, other)| !are_same(&one, &other))
+            || has_termless_default(&tables[0], one) != has_termless_default(&tables[1], other)
+        {
             return Some(one.name.clone());
         }
     }
     None
+}
+
+/// Whether the default is a call without arguments, such as `uuid()`, which [`terms`] omits.
+fn has_termless_default(table: &ShownTable<'_>, column: &Column) -> bool {
+    let default = column.default_value().filter(|_| column.has_default_expression());
+    default.and_then(|span| tokenize(&table.text[span])).is_some_and(|tokens| {
+        // MariaDB prints these as numbers.
+        let is_literal = |at| tokens.is_keyword(at, "TRUE") || tokens.is_keyword(at, "FALSE");
+        !(0..tokens.len()).any(is_literal) && terms(&tokens, 0..tokens.len(), false).is_empty()
+    })
 }
 
 fn tokenize(text: &str) -> Option<Tokens<'_>> {
