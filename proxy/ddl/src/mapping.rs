@@ -5,7 +5,10 @@ use shardline_model::{
     catalog::{Catalog, Column, Table, TableKind},
     shadow::{CLOCK_FUNCTIONS, IdentityColumn, RowMapping},
 };
-use shardline_syntax::ddl::{Key, ShownTable};
+use shardline_syntax::{
+    ddl::{Key, ShownTable},
+    trigger::{may_name, missing_columns},
+};
 
 /// The modes that affect how a value is computed, or converted to a column's type.
 const CONVERSION_MODES: [&str; 7] =
@@ -159,18 +162,14 @@ fn check_attachments(
         }
     }
     for trigger in old.table.triggers() {
-        if let Some(column) =
-            shardline_syntax::trigger::missing_columns(&trigger.body, &trigger.sql_mode, old.shown)
-                .first()
-        {
+        if let Some(column) = missing_columns(&trigger.body, &trigger.sql_mode, old.shown).first() {
             return Err(format!("trigger '{}' names the missing column '{column}'", trigger.name));
         }
     }
     for column in &old.table.columns {
         let is_gone = successor(&column.name).is_none_or(|(from, to)| from.name != to.name);
-        let name = column.name.to_lowercase();
         let mut users = old.table.triggers().iter().filter(|_| is_gone);
-        if let Some(trigger) = users.find(|it| it.body.to_lowercase().contains(&name)) {
+        if let Some(trigger) = users.find(|it| may_name(&it.body, &it.sql_mode, &column.name)) {
             return Err(format!("trigger '{}' may use column '{}'", trigger.name, column.name));
         }
     }
@@ -200,7 +199,11 @@ fn mapping(
             identity.extend(Some(pair).filter(|pair| !identity.contains(pair)));
         }
     }
-    if let Some((from, _)) = identity.iter().find(|(from, to)| !keeps_values(from, to, is_strict)) {
+    let replaces_null = |from: &Column, to: &Column| from.nullable && !to.nullable && !is_strict;
+    if let Some((from, _)) = identity
+        .iter()
+        .find(|(from, to)| !keeps_values(from, to, is_strict) || replaces_null(from, to))
+    {
         return Err(lost(&from.name));
     }
     let is_new = |column: &&Column| !column.generated && pairs.iter().all(|it| it.1 != *column);

@@ -239,8 +239,14 @@ impl Conversion {
     }
 
     /// MariaDB's INSERT .. SELECT hides a string that a column's expression cannot read as a number, which
-    /// its ALTER TABLE rejects. So the INSERT also returns the expressions that compute something new.
-    pub(super) fn check_new_expressions(&mut self, source: &TableSchema, target: &TableSchema) {
+    /// its ALTER TABLE rejects. So the INSERT also returns the expressions that compute something new,
+    /// and with `ALGORITHM=COPY` all virtual ones.
+    pub(super) fn check_expressions(
+        &mut self,
+        source: &TableSchema,
+        target: &TableSchema,
+        algorithm: Option<Algorithm>,
+    ) {
         if !self.is_strict() || self.checks_nothing {
             return;
         }
@@ -256,6 +262,7 @@ impl Conversion {
                 || parts.reads.iter().any(is_converted);
             let is_computed = match column.generated {
                 Generated::Stored => is_new,
+                Generated::Virtual if algorithm == Some(Algorithm::Copy) => true,
                 Generated::Virtual => is_indexed(&new, name) && (is_new || !is_indexed(&old, name)),
                 Generated::No => self.pairs.iter().all(|it| it.target.name != *name),
             };

@@ -532,7 +532,7 @@ async fn read_conversion(
         conversion.follow_copy_algorithm(session.family(), algorithm);
         match session.family() {
             Family::Mysql => conversion.keep_nulls_if_in_place(),
-            Family::Mariadb => conversion.check_new_expressions(&source, &target),
+            Family::Mariadb => conversion.check_expressions(&source, &target, algorithm),
         }
     }
     Ok(conversion)

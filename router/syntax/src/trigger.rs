@@ -25,6 +25,14 @@ pub fn missing_columns(text: &str, sql_mode: &str, table: &ShownTable<'_>) -> BT
         .collect()
 }
 
+/// Whether a trigger's text has this identifier, or cannot be read.
+pub fn may_name(text: &str, sql_mode: &str, name: &str) -> bool {
+    let name = name.to_lowercase();
+    tokenize(text, sql_mode).is_none_or(|tokens| {
+        (0..tokens.len()).filter_map(|at| tokens.identifier(at)).any(|it| it.to_lowercase() == name)
+    })
+}
+
 /// Spells out the database's `collation` wherever a program inherits it: in the types of variables and
 /// of MariaDB's `JSON_TABLE` columns, and in the system variables that name it.
 pub fn with_database_collation(

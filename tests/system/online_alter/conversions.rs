@@ -520,6 +520,31 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_null_in_a_new_primary_key_becomes_zero_without_strict_mode() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, v INT", "VALUES (1, 1), (2, NULL)").await?;
+        let alter = "ALTER TABLE t DROP PRIMARY KEY, ADD PRIMARY KEY (v)";
+        sql::run(&mut pair.proxy, &["SET sql_mode = ''"]).await?;
+        assert_eq!(sql::error_of(&mut pair.proxy, &format!("{alter} ASYNC")).await?, 1846);
+        sql::run(&mut pair.proxy, &[alter]).await?;
+        let rows = sql::rows(&mut pair.proxy, "SELECT * FROM t ORDER BY id").await?;
+        assert_eq!(rows, [["1", "1"], ["2", "0"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_trigger_blocks_only_the_drop_of_a_column_that_it_names() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        pair.fill("id INT PRIMARY KEY, v INT, w INT, x INT", "VALUES (1, 1, 1, 1)").await?;
+        let trigger = "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.v = NEW.`X`";
+        sql::run(&mut pair.proxy, &[trigger]).await?;
+        let named = "ALTER TABLE t MODIFY v BIGINT, DROP x ASYNC";
+        assert_eq!(sql::error_of(&mut pair.proxy, named).await?, 1846);
+        assert_eq!(pair.compare("", "MODIFY v BIGINT, DROP w").await?, None);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn an_alter_rejects_the_strings_and_dates_that_one_server_rejects() -> Result<()> {
         let mut pair = Pair::start().await?;
         let (text, day) = (("VARCHAR(9)", "'12,50'"), ("DATE", "'0000-00-00'"));
@@ -527,6 +552,9 @@ mod slow {
             (text, "ADD g INT AS (v + 0) STORED"),
             (text, "ADD g INT DEFAULT (v + 0)"),
             (text, "ADD g INT AS (v + 0), ADD KEY (g), MODIFY n BIGINT"),
+            (text, "ADD g INT AS (v + 0), MODIFY n BIGINT"),
+            (text, "ADD g DATE AS (CAST(v AS DATE)), MODIFY v TEXT"),
+            (text, "ADD g TINYINT AS (n * 100), MODIFY v TEXT"),
             (text, "MODIFY v VARCHAR(7) CHARSET latin1, ADD g INT AS (v + 0) STORED"),
             (text, "CHANGE n m BIGINT, ADD g INT DEFAULT (m + 1)"),
             (day, "MODIFY n BIGINT"),
