@@ -63,8 +63,18 @@ async fn moves_keep_the_rows_of_a_shard_key_from_another_time_zone() -> Result<(
              SHARD BY HASH (k)"
         )
     };
-    for expression in ["DAYNAME(day)", "DATE_FORMAT(day, '%b')", "WEEK(GREATEST(day, day))"] {
+    for expression in ["DAYNAME(day)", "DATE_FORMAT(day, '%b')"] {
         assert_eq!(sql::error_of(&mut client, &with_key(expression)).await?, 1235, "{expression}");
+    }
+    let week = with_key("WEEK(GREATEST(day, day))");
+    if shardline_tests::server::is_mysql() {
+        // MySQL stores the session's mode in the definition.
+        sql::run(&mut client, &[week]).await?;
+        let shown = sql::rows(&mut client, "SHOW CREATE TABLE d.w").await?.concat().concat();
+        assert!(shown.contains("week(greatest(`day`,`day`),0)"), "{shown}");
+        sql::run(&mut client, &["DROP TABLE d.w"]).await?;
+    } else {
+        assert_eq!(sql::error_of(&mut client, &week).await?, 1235);
     }
     sql::run(&mut client, &[with_key("WEEK(day, 3) + DAYOFWEEK(day)")]).await?;
     Ok(())
