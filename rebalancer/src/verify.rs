@@ -170,8 +170,9 @@ async fn compare_definitions(
     let (wanted, found) =
         tokio::join!(sender.read_table(database, name), receiver.read_table(database, name));
     let (wanted, found) = (wanted?, found?);
-    let element = differing_element(&wanted, &found, sender.version() == receiver.version())
-        .or_else(|| missing_index(&wanted.create, &found.create));
+    let have_same_version = sender.version() == receiver.version();
+    let element = missing_index(&wanted.create, &found.create)
+        .or_else(|| differing_element(&wanted, &found, have_same_version));
     let Some(element) = element else {
         return Ok(wanted);
     };

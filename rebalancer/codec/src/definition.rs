@@ -82,12 +82,9 @@ impl TableSchema {
         ShownTable::parse(&self.create).comparable()
     }
 
-    /// Its lines, since the order of indexes does not matter.
+    /// See [`ShownTable::comparable_lines`].
     pub fn comparable_lines(&self) -> std::collections::BTreeSet<String> {
-        self.comparable_definition()
-            .lines()
-            .map(|line| line.trim_end_matches(',').to_owned())
-            .collect()
+        ShownTable::parse(&self.create).comparable_lines()
     }
 
     /// See [`ShownTable::kept_defaults`].

@@ -122,8 +122,7 @@ fn changes(before: &str, after: &str) -> BTreeSet<(bool, String)> {
 /// A cutover carries foreign keys over, and those of other tables may change them meanwhile.
 fn lines(create: &str) -> BTreeSet<String> {
     let own = ShownTable::parse(create).without(|it| it.is_foreign_key());
-    let comparable = ShownTable::parse(&own).comparable();
-    comparable.lines().skip(1).map(|it| it.trim().trim_end_matches(',').to_owned()).collect()
+    ShownTable::parse(&own).comparable_lines()
 }
 
 #[cfg(test)]
@@ -151,6 +150,18 @@ mod tests {
         );
         let of_unused = change("`n` int(11)", indexed[1]).unwrap();
         assert!(of_unused.starts_with("its shadow table has gained"), "{of_unused}");
+    }
+
+    #[test]
+    fn the_order_of_columns_counts_but_not_that_of_indexes() {
+        let lines = |one: &str, other: &str| format!("{one},\n  {other}");
+        for (one, other, is_change) in
+            [("`a` int", "`b` int", true), ("KEY `a` (`id`)", "KEY `b` (`id`)", false)]
+        {
+            let (before, after) = (lines(one, other), lines(other, one));
+            let change = tables(&before, &after).one_sided_change(&tables(&before, &before));
+            assert_eq!(change.is_some(), is_change, "{change:?}");
+        }
     }
 
     #[test]

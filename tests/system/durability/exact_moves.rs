@@ -147,8 +147,9 @@ mod slow {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         let (at, number) =
             ("at DATETIME DEFAULT CURRENT_TIMESTAMP", "n INT DEFAULT (FLOOR(id / 2))");
+        let partitions = "PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (10))";
         let create = format!(
-            "CREATE TABLE d.t (id INT PRIMARY KEY, {at}, {number}, KEY k (n)) SHARD BY HASH (id)"
+            "CREATE TABLE d.t (id INT PRIMARY KEY, {at}, {number}, KEY k (n)) COLLATE utf8mb4_bin {partitions} SHARD BY HASH (id)"
         );
         let setup =
             ["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (1), (2), (3), (4)"];
@@ -162,8 +163,14 @@ mod slow {
         for (change, undo, named) in [
             ("MODIFY at DATETIME", &*format!("MODIFY {at}"), "column 'at'"),
             ("MODIFY n INT DEFAULT (CEILING(id / 2))", &format!("MODIFY {number}"), "column 'n'"),
-            ("ENGINE=MyISAM", "ENGINE=InnoDB", "the storage engine"),
-            ("PARTITION BY KEY () PARTITIONS 2", "REMOVE PARTITIONING", "the partitioning"),
+            (
+                "ENGINE=MyISAM REMOVE PARTITIONING",
+                &format!("ENGINE=InnoDB {partitions}"),
+                "the storage engine",
+            ),
+            ("REMOVE PARTITIONING", partitions, "the partitioning"),
+            (&partitions.replace("10", "20"), partitions, "VALUES LESS THAN"),
+            ("COLLATE latin1_bin", "COLLATE utf8mb4_bin", "latin1_bin"),
             ("DROP KEY k", "ADD KEY k (n)", "index 'k'"),
         ] {
             sql::run(&mut receiver, &["SET sql_log_bin = 0", &format!("ALTER TABLE d.t {change}")])
@@ -171,7 +178,7 @@ mod slow {
             steer(&cluster, verb, &job).await?;
             let (_, outcome) = newest_job(&cluster, "failed").await?;
             ensure!(
-                outcome.contains(&format!("{named} is defined differently")),
+                outcome.contains(named) && outcome.contains("is defined differently"),
                 "{change}: {outcome}"
             );
             sql::run(&mut receiver, &[format!("ALTER TABLE d.t {undo}")]).await?;
@@ -179,6 +186,21 @@ mod slow {
         }
         steer(&cluster, verb, &job).await?;
         newest_job(&cluster, "watching").await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_data_check_finds_a_shard_with_another_column_order() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let create =
+            "CREATE TABLE d.t (id INT PRIMARY KEY, debit INT, credit INT) SHARD BY HASH (id)";
+        sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d", create]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+
+        let reorder = "ALTER TABLE d.t MODIFY debit INT AFTER credit";
+        sql::run(&mut cluster.connect_shard("s2").await?, &[reorder]).await?;
+        let report = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+        ensure!(report.contains("its definition differs"), "{report}");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -3,10 +3,10 @@
 
 use super::expression::differing_expression;
 use shardline_codec::definition::{ColumnSchema, TableSchema};
-use shardline_syntax::ddl::{AttributeKind, Column, ElementKind, ShownTable};
+use shardline_syntax::ddl::{AttributeKind, Column, Element, ElementKind, ShownTable};
 use std::{collections::BTreeSet, ops::Range};
 
-/// Describes the first column, constraint or storage option in which two servers' tables differ. See
+/// Describes the first part of the definition in which two servers' tables differ. See
 /// [`differing_expression`] for `have_same_version`.
 pub fn differing_element(
     source: &TableSchema,
@@ -23,6 +23,23 @@ pub fn differing_element(
         .or_else(|| missing_constraint(&source.create, &target.create))
         .or_else(|| missing_constraint(&target.create, &source.create))
         .or_else(|| differing_storage(&source.create, &target.create))
+        .or_else(|| {
+            differing_line(&source.create, &target.create, |line| {
+                have_same_version || (line.contains("PARTITION ") && line.contains(" VALUES "))
+            })
+        })
+}
+
+/// Quotes a line of an index, a partition or the table's options that `counts`, and that only one has.
+fn differing_line(one: &str, other: &str, counts: impl Fn(&str) -> bool) -> Option<String> {
+    let [one, other] = [one, other].map(|create| {
+        let is_compared_elsewhere =
+            |it: &Element| it.column().is_some() || it.is_check() || it.is_foreign_key();
+        ShownTable::parse(&ShownTable::parse(create).without(is_compared_elsewhere))
+            .comparable_lines()
+    });
+    let line = one.symmetric_difference(&other).find(|line| counts(line))?;
+    Some(format!("\"{}\"", line.trim_start_matches(['(', ')', ' '])))
 }
 
 /// Describes how two `CREATE TABLE` statements differ in their engine, partitioning or periods.

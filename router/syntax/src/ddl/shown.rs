@@ -8,6 +8,7 @@ use shardline_model::{
     sql::quote_identifier,
     swap::Constraint,
 };
+use std::collections::BTreeSet;
 
 /// A primary, unique or plain key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,6 +230,15 @@ impl<'a> ShownTable<'a> {
         let subpartitions = lines[at..].iter().filter(|it| it.starts_with("SUBPARTITION"));
         head.to_owned()
             + &Vec::from_iter(lines[..=at].iter().chain(subpartitions).copied()).join("\n")
+    }
+
+    /// The lines of [`ShownTable::comparable`] after the table's name. The order of indexes does not matter,
+    /// but that of columns does, so one more line lists them.
+    pub fn comparable_lines(&self) -> BTreeSet<String> {
+        let text = self.comparable();
+        let lines = text.lines().skip(1).map(|it| it.trim().trim_end_matches(',').to_owned());
+        let names = Vec::from_iter(self.columns().map(|it| quote_identifier(&it.name)));
+        lines.chain([format!("columns in the order {}", names.join(", "))]).collect()
     }
 
     /// Like [`ShownTable::without_counter`], from the parenthesis on.
