@@ -100,9 +100,11 @@ impl Instant {
     /// The query that returns a row if a local time occurs twice in the session's zone.
     pub fn select_if_repeated(local: &str) -> String {
         let time = format!("UNIX_TIMESTAMP({})", super::Value::Text(local.to_owned()).sql());
-        let others = [-7200, -3600, -1800, 1800, 3600, 7200]
-            .map(|it| format!("FROM_UNIXTIME({time} + {it})"));
-        format!("SELECT 1 FROM DUAL WHERE FROM_UNIXTIME({time}) IN ({}) LIMIT 1", others.join(","))
+        // MariaDB 11.8 returns a TIMESTAMP, which it would compare as Unix time.
+        let shifted =
+            |seconds: i32| format!("CAST(FROM_UNIXTIME({time} + {seconds}) AS DATETIME(6))");
+        let others = [-7200, -3600, -1800, 1800, 3600, 7200].map(shifted);
+        format!("SELECT 1 FROM DUAL WHERE {} IN ({}) LIMIT 1", shifted(0), others.join(","))
     }
 
     /// Whether a result column with this name is `NOW()` or a synonym, whose type is `DATETIME` but
