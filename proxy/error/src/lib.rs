@@ -27,6 +27,8 @@ pub mod number {
     pub const RULE_WARNING: u16 = 9123;
     /// Deadlock; the server rolled the whole transaction back.
     pub const LOCK_DEADLOCK: u16 = 1213;
+    /// ER_CHECKREAD: under MariaDB's `innodb_snapshot_isolation`, a locked row is newer than the snapshot.
+    pub const CHECKREAD: u16 = 1020;
     /// Lock wait timeout; the server rolled the statement back.
     pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
     /// ER_QUERY_INTERRUPTED: the statement was killed.

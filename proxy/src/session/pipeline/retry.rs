@@ -191,8 +191,10 @@ impl Session {
                 _ if self.exec.diagnostics.has(number::INCOMPLETE_ROLLBACK) => false,
                 Err(Failure::Sql(error)) => {
                     // On MySQL a move waits for row locks, and can make a client the deadlock victim.
+                    // On MariaDB it may write a row's copy after the statement's own snapshot.
                     error.is_retryable_rollback()
-                        || (error.number == number::LOCK_DEADLOCK && error.is_from_server())
+                        || ([number::LOCK_DEADLOCK, number::CHECKREAD].contains(&error.number)
+                            && error.is_from_server())
                         || (is_victim && error.number == number::QUERY_INTERRUPTED)
                 }
                 _ => false,
