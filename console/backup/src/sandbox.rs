@@ -92,7 +92,7 @@ pub async fn test_restore(
             }
         }
         // The events stay disabled, or they would change the rows.
-        let mut findings = restore(kept, &target, &[], workers, progress).await?.notes;
+        let mut findings = restore(kept, &target, (&[], &[]), workers, progress).await?.notes;
         let recovery = begun.elapsed();
         findings.retain(|note| note.starts_with(LOST));
         findings.extend(compare(&kept.manifest, &target, workers, progress).await?);

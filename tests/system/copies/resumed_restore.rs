@@ -83,6 +83,28 @@ mod slow {
                     && log.contains("restarting the restore") == restarts
             );
         }
+
+        // A deleted row makes it load all tables again, beside the incomplete ones.
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        cancel(&cluster, &restore, "status", "loading rows", 100_001).await?;
+        sql::run(&mut client, &["DELETE FROM d.a WHERE id = 1"]).await?;
+        let write = async {
+            wait::until("the tables are staged", HANG, async || {
+                let staged = "SHOW TABLES FROM d LIKE '%shardline_restore%'";
+                let mut shard = cluster.connect_shard("s1").await?;
+                ensure!(!sql::rows(&mut shard, staged).await?.is_empty());
+                Ok(())
+            })
+            .await?;
+            sql::run(&mut client, &["INSERT INTO d.a VALUES (-1, 1)"]).await
+        };
+        let (refusal, ()) = tokio::try_join!(ends_with(&cluster, 1, &restore), write)?;
+        ensure!(refusal.contains("has rows that are not from the backup"), "{refusal}");
+        ensure!(sql::value(&mut client, "SELECT v FROM d.a WHERE id = -1").await? == "1");
+
+        sql::run(&mut client, &["DELETE FROM d.a WHERE id = -1"]).await?;
+        ends_with(&cluster, 0, &restore).await?;
+        ensure!(checksums(&mut client, "d").await? == before);
         Ok(())
     }
 }

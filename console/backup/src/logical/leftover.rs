@@ -16,7 +16,9 @@ use super::{
     worker_pool::WorkerPool,
 };
 use shardline_admin::error::OperationError;
-use shardline_model::{reserved_names::is_staged, sql::quote_qualified};
+use shardline_model::{
+    catalog::Catalog, id::TableId, reserved_names::is_staged, sql::quote_qualified,
+};
 use std::{io, sync::Arc};
 
 /// Adds a row without its generated values.
@@ -49,37 +51,69 @@ fn backup_rows(backup: &StoredBackup, table: &TableEntry) -> Result<RowInclusion
     Ok(rows)
 }
 
-/// Refuses a database that has a row or an object which is not from `backup`.
-///
-/// # Errors
-/// It has one, or cannot be read.
-pub async fn check_unused(
-    backup: Arc<StoredBackup>,
-    target: Target,
-    database: String,
-    progress: Arc<Progress>,
-) -> Result<(), OperationError> {
-    progress.begin("checking the rows of the earlier restore", 0);
-    let name = database.clone();
-    let pool = WorkerPool::start("restore-check", 1)?;
-    let checked =
-        pool.run(async move { check_tables(&backup, &target, &database, &progress).await }).await;
-    checked.map_err(|error| {
-        let message = format!(
-            "cannot replace database {name} without --overwrite; nothing was changed: {}",
-            error.message
-        );
-        OperationError { message, ..error }
-    })
+/// A database that a failed restore of `backup` has left.
+#[derive(Clone)]
+pub struct Leftover {
+    /// Its name.
+    pub database: String,
+    /// The backup of that restore.
+    pub backup: Arc<StoredBackup>,
 }
 
-async fn check_tables(
+/// The tables of a [`Leftover`], each with its name in the backup.
+pub(super) type LeftoverTables = Vec<(TableId, String)>;
+
+impl Leftover {
+    /// Refuses a database that has a row or an object which is not from the backup.
+    ///
+    /// # Errors
+    /// It has one, or cannot be read.
+    pub async fn check_unused(
+        &self,
+        target: &Target,
+        progress: &Arc<Progress>,
+    ) -> Result<(), OperationError> {
+        let checked = async {
+            check_objects(&self.backup, target, &self.database).await?;
+            self.check_rows(target, self.tables(&target.catalog().await?), progress).await
+        };
+        checked.await.map_err(|error| {
+            let message = format!(
+                "cannot replace database {} without --overwrite; nothing was changed: {}",
+                self.database, error.message
+            );
+            OperationError { message, ..error }
+        })
+    }
+
+    /// The tables that clients may have used.
+    pub(super) fn tables(&self, catalog: &Catalog) -> LeftoverTables {
+        let is_internal = |name: &str| is_staged(name) || name.starts_with(DISPLACED_PREFIX);
+        tables_of(catalog, &self.database)
+            .filter(|it| !it.is_view() && !is_internal(&it.name))
+            .map(|it| (it.id, it.name.clone()))
+            .collect()
+    }
+
+    /// Fails if one of these tables, whatever its name now, has a row that is not from the backup.
+    pub(super) async fn check_rows(
+        &self,
+        target: &Target,
+        tables: LeftoverTables,
+        progress: &Arc<Progress>,
+    ) -> Result<(), OperationError> {
+        progress.begin("checking the rows of the earlier restore", 0);
+        let (backup, target, progress) = (self.backup.clone(), target.clone(), progress.clone());
+        let pool = WorkerPool::start("restore-check", 1)?;
+        pool.run(async move { check_tables(&backup, &target, &tables, &progress).await }).await
+    }
+}
+
+async fn check_objects(
     backup: &StoredBackup,
     target: &Target,
     database: &str,
-    progress: &Progress,
 ) -> Result<(), OperationError> {
-    let catalog = target.catalog().await?;
     let mut session = Session::open(&target.login).await?;
     for kind in KINDS {
         let definitions = backup.manifest.definitions.iter();
@@ -91,19 +125,26 @@ async fn check_tables(
             return Err(OperationError::precondition("occupied", message));
         }
     }
-    for table in Vec::from_iter(tables_of(&catalog, database)) {
-        let name = quote_qualified(database, &table.name);
-        let entry = backup
-            .manifest
-            .tables
-            .iter()
-            .find(|it| it.database == database && it.name == table.name);
+    session.close().await;
+    Ok(())
+}
+
+async fn check_tables(
+    backup: &StoredBackup,
+    target: &Target,
+    tables: &LeftoverTables,
+    progress: &Progress,
+) -> Result<(), OperationError> {
+    let catalog = target.catalog().await?;
+    let mut session = Session::open(&target.login).await?;
+    for (id, original) in tables {
+        let Some(table) = catalog.table_by_id(*id) else { continue };
+        let name = quote_qualified(&table.database, &table.name);
+        let mut entries = backup.manifest.tables.iter();
+        let entry = entries.find(|it| it.database == table.database && it.name == *original);
         let is_sequence = entry.is_some_and(|it| it.definition().is_sequence);
         let written = if is_sequence { "next_not_cached_value <> start_value" } else { "TRUE" };
-        if table.is_view()
-            || is_staged(&table.name)
-            || table.name.starts_with(DISPLACED_PREFIX)
-            || entry.is_some_and(|it| !it.definition().has_own_rows())
+        if entry.is_some_and(|it| !it.definition().has_own_rows())
             || session
                 .rows(format!("SELECT 1 FROM {name} WHERE {written} LIMIT 1"))
                 .await?
@@ -118,7 +159,7 @@ async fn check_tables(
                 format!("{name} has rows that are not from the backup"),
             )
         };
-        let entry = entry.ok_or_else(used)?;
+        let entry = &TableEntry { name: table.name.clone(), ..entry.ok_or_else(used)?.clone() };
         let reader = TableReader::of(entry, &backup.manifest, &catalog)?;
         let mut inclusion = backup_rows(backup, entry)?;
         let slices = SliceQueue::new(target, [(&reader, TableSize::of(entry))]);

@@ -13,6 +13,7 @@ use super::{
     definitions,
     events::DisabledEvents,
     foreign_keys, hidden_digits,
+    leftover::Leftover,
     load::{Loader, TableLoad},
     losses::{history_partitions_note, losses},
     manifest::{Manifest, TableEntry},
@@ -92,14 +93,15 @@ pub struct Restored {
     pub events: DisabledEvents,
 }
 
-/// Restores a backup. The `replaced` databases keep their tables until all rows are loaded.
+/// Restores a backup. The `replaced` databases keep their tables until all rows are loaded. Those
+/// that are `unused` must not be written to meanwhile.
 ///
 /// # Errors
 /// A statement fails, a file is corrupt, or a row count differs. The restore can be rerun.
 pub async fn restore(
     kept: &Arc<StoredBackup>,
     target: &Target,
-    replaced: &[String],
+    (replaced, unused): (&[String], &[Leftover]),
     workers: usize,
     progress: &Arc<Progress>,
 ) -> Result<Restored, OperationError> {
@@ -116,7 +118,15 @@ pub async fn restore(
         };
         let restored = async {
             if is_staged {
-                return overwrite(kept, target, replaced, saved.take(), workers, progress).await;
+                return overwrite(
+                    kept,
+                    target,
+                    (replaced, unused),
+                    saved.take(),
+                    workers,
+                    progress,
+                )
+                .await;
             }
             let notes =
                 load_tables(kept, manifest.tables.clone(), target, saved.take(), workers, progress)
@@ -165,7 +175,7 @@ pub async fn restore_read_only(
 async fn overwrite(
     kept: &Arc<StoredBackup>,
     target: &Target,
-    replaced: &[String],
+    (replaced, unused): (&[String], &[Leftover]),
     saved: Option<Checkpoint>,
     workers: usize,
     progress: &Arc<Progress>,
@@ -179,11 +189,16 @@ async fn overwrite(
         let notes =
             load_tables(kept, replacement.staged.clone(), target, saved, workers, progress).await?;
         events.stop(target, replaced, progress).await?;
+        for leftover in unused {
+            leftover.check_unused(target, progress).await?;
+        }
         progress.check()?;
         progress.begin("replacing the old tables", 0);
-        Ok::<_, OperationError>((notes, replacement.swap().await?))
+        let catalog = target.catalog().await?;
+        let unused = Vec::from_iter(unused.iter().map(|it| (it, it.tables(&catalog))));
+        Ok::<_, OperationError>((notes, replacement.swap().await?, unused))
     };
-    let (mut notes, displaced) = match swapped.await {
+    let (mut notes, displaced, unused) = match swapped.await {
         Ok(swapped) => swapped,
         Err(error) => {
             if let Err(error) = replacement.discard_staged().await {
@@ -202,6 +217,10 @@ async fn overwrite(
         let created = definitions::create(target, manifest).await?;
         notes.extend(created.notes);
         notes.extend(replacement.renamed_checks());
+        // A write may have come between the last check and the exchange.
+        for (leftover, tables) in unused {
+            leftover.check_rows(target, tables, progress).await?;
+        }
         notes.extend(replacement.drop_displaced(&displaced).await?);
         Ok(Restored { notes, events: created.events })
     };

@@ -14,7 +14,7 @@ use shardline_backup::logical::{
     check::check,
     configuration::{bring, no_configuration},
     definitions::missing_definers,
-    leftover::check_unused,
+    leftover::Leftover,
     progress::{Progress, ProgressView},
     replace::{DISPLACED_PREFIX, check_not_following, check_replaceable},
     restore::{has_programs, nonempty_databases, restore, restore_read_only},
@@ -379,18 +379,13 @@ impl Recovery {
         let restored = async {
             let mut notes = changed_objects(&kept, &target, &request).await?;
             refuse_damaged(&kept, workers, &running.control.progress).await?;
+            let mut unused = Vec::new();
             for name in plan.leftover.iter().filter(|_| !request.overwrite) {
-                let source = self
-                    .source_of_leftover(name, &request)
-                    .await
-                    .map_or_else(|| kept.clone(), Arc::new);
-                check_unused(
-                    source,
-                    target.clone(),
-                    name.clone(),
-                    running.control.progress.clone(),
-                )
-                .await?;
+                let source = self.source_of_leftover(name, &request).await;
+                let backup = source.map_or_else(|| kept.clone(), Arc::new);
+                let leftover = Leftover { database: name.clone(), backup };
+                leftover.check_unused(&target, &running.control.progress).await?;
+                unused.push(leftover);
             }
             // From here on the databases belong to this restore, even if it fails. The occupied
             // ones keep their data until it is complete.
@@ -399,7 +394,8 @@ impl Recovery {
             self.put_task_record(&view).await?;
             let replaced = [&plan.occupied[..], &plan.leftover].concat();
             let restored =
-                restore(&kept, &target, &replaced, workers, &running.control.progress).await?;
+                restore(&kept, &target, (&replaced, &unused), workers, &running.control.progress)
+                    .await?;
             notes.extend(restored.notes);
             Box::pin(self.control.record_all_counters()).await;
             self.control.update_restored_tables(&self.control.catalog()).await;
