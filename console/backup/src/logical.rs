@@ -22,7 +22,7 @@ mod slice;
 pub mod snapshot;
 mod table_reader;
 
-mod counters;
+pub mod counters;
 pub mod definitions;
 pub mod losses;
 pub mod objects;

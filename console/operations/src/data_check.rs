@@ -12,6 +12,7 @@ mod confirm;
 mod definitions;
 mod loaded_rows;
 mod renumbered;
+mod repaired_ids;
 mod replay;
 mod replica_indexes;
 mod replicas;
@@ -262,6 +263,12 @@ impl Check<'_> {
                     &mut report,
                 )
                 .await;
+                if report.repaired > 0
+                    && let Err(error) =
+                        repaired_ids::advance_counter(self.control, &subject, &self.authority).await
+                {
+                    report.set_error(&format!("cannot advance AUTO_INCREMENT: {}", error.message));
+                }
                 if let (Subject::GlobalIndex(id), None) = (&subject, &report.error) {
                     let update = |state: &mut IndexState| {
                         // Only a write can remove a duplicate.

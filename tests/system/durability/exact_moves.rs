@@ -204,6 +204,38 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn auto_increment_continues_after_a_repaired_row() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let create = "CREATE TABLE d.t (id INT AUTO_INCREMENT PRIMARY KEY) BROADCAST";
+        sql::run(&mut client, &["CREATE DATABASE d", create, "INSERT INTO d.t VALUES ()"]).await?;
+        let added = "INSERT INTO d.t VALUES (2), (900000)";
+        sql::run(&mut cluster.connect_shard("s2").await?, &[added]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "repair", "--from", "s2"]).await?;
+        sql::run(&mut client, &["INSERT INTO d.t VALUES ()"]).await?;
+        assert_eq!(sql::value(&mut client, "SELECT LAST_INSERT_ID()").await?, "900001");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_data_check_finds_a_replica_with_another_view() -> Result<()> {
+        let flags = ["--shards", "1", "--replicas", "1", "--compute", "0"];
+        let cluster = UpCluster::start(&flags, None).await?;
+        let setup = ["CREATE DATABASE d", "CREATE VIEW d.v AS SELECT 1 AS n"];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+
+        let damage = [
+            "SET sql_log_bin = 0 /*!80000 , GLOBAL super_read_only = 0 */",
+            "ALTER VIEW d.v AS SELECT 2 AS n",
+        ];
+        sql::run(&mut cluster.connect_shard("s1-r1").await?, &damage).await?;
+        let report = ends_with(&cluster, 2, &["inspect", "data", "check"]).await?;
+        ensure!(report.contains("view v differs"), "{report}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn concurrent_reshards_each_get_their_global_index() -> Result<()> {
         let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
         sql::run(&mut cluster.connect().await?, &["CREATE DATABASE d"]).await?;

@@ -3,7 +3,7 @@
 
 use super::{session::Session, target::Target};
 use shardline_admin::error::OperationError;
-use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     change::Change,
@@ -62,7 +62,7 @@ pub(super) async fn carry_over(
         let next = next_id(target, catalog, old).await?;
         if !matches!(new.kind, TableKind::Single { .. }) {
             reserve(target, new, Some(next)).await?;
-            revoke_blocks(target, new).await?;
+            revoke_blocks(&target.meta, &target.catalog().await?, new).await?;
         } else if next > next_id(target, catalog, new).await? {
             session.alter(&format!("ALTER TABLE {to} AUTO_INCREMENT = {next}")).await?;
         }
@@ -104,12 +104,31 @@ pub(super) async fn define_sequence(
     Ok(())
 }
 
-/// The proxy that loaded the rows has reserved ids below the raised counter.
-async fn revoke_blocks(target: &Target, table: &Table) -> Result<(), OperationError> {
+/// Makes the proxies generate only ids above `highest` for a sharded or broadcast table.
+///
+/// # Errors
+/// The metadata service is unavailable.
+pub async fn continue_after(
+    meta: &MetaClient,
+    catalog: &Catalog,
+    table: &Table,
+    highest: u64,
+) -> Result<(), OperationError> {
+    let reserved = meta.reserve(table.id, 0, Some(highest.saturating_add(1))).await;
+    reserved
+        .map_err(|error| OperationError::unavailable("metadata", shardline_base::chain(&error)))?;
+    revoke_blocks(meta, catalog, table).await
+}
+
+/// Proxies may have reserved ids below a raised counter.
+async fn revoke_blocks(
+    meta: &MetaClient,
+    catalog: &Catalog,
+    table: &Table,
+) -> Result<(), OperationError> {
     let (kind, name) = (REVOCATIONS.0.to_owned(), (table.id.0 % REVOCATIONS.1).to_string());
-    let catalog = target.catalog().await?;
     let from = catalog.records.get(&kind).and_then(|all| all.get(&name)).map(|it| it.version);
-    match target.meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
+    match meta.propose(Change::PutRecord { kind, name, from, text: "{}".into() }).await {
         // A concurrent change has the same effect.
         Err(ProposeError::Rejected(why)) if why.kind == RejectionKind::Moved => Ok(()),
         Err(error) => Err(OperationError::unavailable("metadata", shardline_base::chain(&error))),

@@ -6,9 +6,12 @@ use super::{
 };
 use crate::control::ControlPlane;
 use shardline_admin::{error::OperationError, server::place};
-use shardline_backup::{archive::failed_replay, logical::session::Session};
+use shardline_backup::{
+    archive::failed_replay,
+    logical::{objects, session::Session},
+};
 use shardline_model::{
-    catalog::{Shard, Table},
+    catalog::{Catalog, Shard, Table},
     differing_replicas, replay,
     sql::quote_string,
     swap::INTERNAL_DATABASE,
@@ -159,8 +162,11 @@ async fn check_replica(
 ) -> Result<(), OperationError> {
     let primary = Session::on_server(&shard.primary, &control.account).await?;
     let mut servers = Servers { primary, replica };
-    for database in control.catalog().databases.keys() {
-        for object in differing_objects(&mut servers, database).await? {
+    let catalog = control.catalog();
+    for database in catalog.databases.keys() {
+        let mut objects = differing_objects(&mut servers, database).await?;
+        objects.extend(differing_views(&mut servers, &catalog, database).await?);
+        for object in objects {
             report.add_inconsistent(&format!(
                 "{database}: {object} differs, or is on one server only"
             ));
@@ -195,6 +201,27 @@ async fn check_replica(
         }
     }
     Ok(())
+}
+
+/// Names the views that the replica defines differently. Stored programs read them on the server.
+async fn differing_views(
+    servers: &mut Servers,
+    catalog: &Catalog,
+    database: &str,
+) -> Result<Vec<String>, OperationError> {
+    let databases = [database.to_owned()];
+    let read = async |server: &mut Session| {
+        objects::read_verbatim(server, catalog, &["VIEW"], &databases, |_, _, _| true).await
+    };
+    let before = read(&mut servers.primary).await?;
+    servers.catch_up().await?;
+    let found = read(&mut servers.replica).await?;
+    let after = read(&mut servers.primary).await?;
+    let differing = before.iter().filter(|view| {
+        after.iter().any(|it| it.has_definition_of(view))
+            && found.iter().any(|it| it.is_same_object(view) && !it.has_definition_of(view))
+    });
+    Ok(differing.map(|view| format!("view {}", view.name)).collect())
 }
 
 async fn differing_objects(

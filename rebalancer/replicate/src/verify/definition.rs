@@ -25,7 +25,8 @@ pub fn differing_element(
         .or_else(|| differing_storage(&source.create, &target.create))
         .or_else(|| {
             differing_line(&source.create, &target.create, |line| {
-                have_same_version || (line.contains("PARTITION ") && line.contains(" VALUES "))
+                let is_partition = line.contains("PARTITION ") && line.contains(" VALUES ");
+                have_same_version || is_partition || line.starts_with("VECTOR KEY ")
             })
         })
 }
@@ -177,15 +178,17 @@ pub fn differing_column(source: &TableSchema, target: &TableSchema) -> Option<St
                     || [AttributeKind::OnUpdate, AttributeKind::AutoIncrement]
                         .iter()
                         .any(|it| one.has(it) != other.has(it))
-                    || is_invisible(&wanted, one) != is_invisible(&found, other)
+                    || [" INVISIBLE", " WITHOUT SYSTEM VERSIONING"]
+                        .iter()
+                        .any(|it| has_clause(&wanted, one, it) != has_clause(&found, other, it))
             })
         };
         wanted.columns().find(differs).map(|column| column.name.clone())
     })
 }
 
-fn is_invisible(table: &ShownTable<'_>, column: &Column) -> bool {
-    table.column_line(&column.name).is_some_and(|it| it.contains(" INVISIBLE"))
+fn has_clause(table: &ShownTable<'_>, column: &Column, clause: &str) -> bool {
+    table.column_line(&column.name).is_some_and(|it| it.contains(clause))
 }
 
 /// A column's default without its quoting; `None` unless all servers print it alike.
@@ -272,6 +275,7 @@ mod tests {
                 None,
             ),
             ("a int AUTO_INCREMENT", "a int", Some("column 'a'")),
+            ("a int WITHOUT SYSTEM VERSIONING", "a int", Some("column 'a'")),
             ("a int INVISIBLE", "a int", Some("column 'a'")),
             ("a int INVISIBLE", "a int /*!80023 INVISIBLE */", None),
             ("a int", "a int, UNIQUE KEY u (a)", Some("key 'u'")),
