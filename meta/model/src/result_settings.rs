@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The variables that `SET GLOBAL` can change, and that have an inspection of their own.
 pub const MODES: [&str; 2] = ["collation_server", "sql_mode"];
 /// The other such variables, except `time_zone`.
-pub const DYNAMIC: [&str; 21] = [
+pub const DYNAMIC: [&str; 23] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "block_encryption_mode",
@@ -25,6 +25,8 @@ pub const DYNAMIC: [&str; 21] = [
     "max_recursive_iterations",
     "max_sort_length",
     "max_sp_recursion_depth",
+    "mhnsw_default_distance",
+    "mhnsw_default_m",
     "old_mode",
     "regexp_stack_limit",
     "regexp_time_limit",

@@ -3,6 +3,11 @@
 
 use std::sync::LazyLock;
 
+/// Makes a vector index without options mean what it does in a definition that MariaDB has printed.
+/// It is the end of a `SET` statement.
+pub const VECTOR_DEFAULTS: &str =
+    "/*M!110700 , mhnsw_default_distance = 'euclidean', mhnsw_default_m = 6 */";
+
 /// The SQL modes that change how a statement or a value is read. A connection has one only if its
 /// session has set it, so that a proxy and a server never disagree on what a statement says.
 pub const SYNTAX_MODES: [&str; 16] = [

@@ -35,5 +35,6 @@ mod typed_values;
 mod unowned_rows;
 mod unprinted_attributes;
 mod unprinted_definitions;
+mod vector_indexes;
 mod virtual_indexes;
 mod wide_keys;

@@ -13,6 +13,7 @@ use shardline_codec::{
     stopwords::Stopwords,
 };
 use shardline_ddl::inherited_collation::without_inherited_collations;
+use shardline_model::session_defaults::VECTOR_DEFAULTS;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     session_defaults::UNRESTRICTED,
@@ -149,7 +150,7 @@ impl Session {
         // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
         let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;
         // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
-        let _ = session.run("SET innodb_strict_mode = 0").await;
+        let _ = session.run(&format!("SET innodb_strict_mode = 0 {VECTOR_DEFAULTS}")).await;
         Ok(session)
     }
 

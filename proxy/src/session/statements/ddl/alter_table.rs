@@ -82,6 +82,7 @@ pub(super) async fn prepare(
         Box::pin(super::implicit_indexes::dry_run_alter(exec, catalog, (table, now), sql)).await?;
     let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
     constant_defaults::check_replayable(exec, &definition.columns, &after).await?;
+    super::replay_safety::check_vector_defaults(exec, &after).await?;
     let result = (&definition.columns[..], &*after);
     Box::pin(constant_defaults::check_kept(exec, (catalog, old), &written, result)).await?;
     let numbered = definition.auto_increment.map(|at| &*definition.columns[at].name);

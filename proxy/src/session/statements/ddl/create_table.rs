@@ -38,6 +38,7 @@ pub(super) async fn prepare(
     }
     let (mut definition, keys, mut text) = dry_run::dry_run_create(exec, shard, table, sql).await?;
     super::constant_defaults::check_replayable(exec, &definition.columns, &text).await?;
+    super::replay_safety::check_vector_defaults(exec, &text).await?;
     let sharding =
         collations::with_weights(&exec.shared, || wanted.sharding(&definition, catalog)).await?;
     let mut sharding = foreign_keys::beside(sharding, &keys, catalog, table);

@@ -44,6 +44,29 @@ pub(super) async fn forbid_replay(
     Err(SqlError::from_server(UNSAFE_FOR_REPLICAS, *b"HY000", text.into_bytes()))
 }
 
+/// Refuses a `definition` with a vector index that may have taken an option from the session.
+pub(super) async fn check_vector_defaults(
+    exec: &Executor,
+    definition: &str,
+) -> Result<(), SqlError> {
+    let mut defaults =
+        [("mhnsw_default_distance", "euclidean"), ("mhnsw_default_m", "6")].into_iter();
+    let changed = defaults.find(|(name, default)| {
+        exec.state.variable(name).is_some_and(|it| !it.plain_text().eq_ignore_ascii_case(default))
+    });
+    if let Some((name, _)) = changed
+        && definition.contains("\n  VECTOR KEY ")
+        && !try_forbid_replay(&exec.shared).await
+    {
+        let reason = format!("replicas would not give the vector index this session's {name}");
+        return Err(SqlError::not_supported(
+            reason,
+            "unset it, and write M and DISTANCE in the index",
+        ));
+    }
+    Ok(())
+}
+
 impl Alteration<'_> {
     /// Returns a column for which a replica would compute other values.
     pub(super) async fn nondeterministic_column(
