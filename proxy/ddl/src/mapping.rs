@@ -134,6 +134,16 @@ pub fn mappings(
     Ok((forward, reverse))
 }
 
+/// Whether an ENUM or SET gets the binary character set. MySQL's `CONVERT TO` then keeps each value's
+/// number, whereas a copy would match the values by their bytes.
+pub fn makes_members_binary((old, new): (Shape<'_>, Shape<'_>), clauses: &AlterClauses) -> bool {
+    let is_binary = |column: &Column| column.collation.as_deref().is_none_or(|it| it == "binary");
+    let has_members = |column: &Column| ["enum", "set"].contains(&column.type_name());
+    old.table.columns.iter().filter(|it| has_members(it) && !is_binary(it)).any(|from| {
+        clauses.successor(new.table, &from.name).is_some_and(|to| has_members(to) && is_binary(to))
+    })
+}
+
 /// Checks that the foreign keys and triggers fit both versions, because they move between them.
 fn check_attachments(
     catalog: &Catalog,

@@ -13,10 +13,9 @@ use shardline_codec::{
     stopwords::Stopwords,
 };
 use shardline_ddl::inherited_collation::without_inherited_collations;
-use shardline_model::session_defaults::VECTOR_DEFAULTS;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
-    session_defaults::UNRESTRICTED,
+    session_defaults::{UNRESTRICTED, VECTOR_DEFAULTS},
     sql::quote_identifier,
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};

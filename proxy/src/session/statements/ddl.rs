@@ -9,6 +9,7 @@ mod history_partitions;
 mod implicit_indexes;
 mod new_names;
 mod online;
+mod portable;
 mod prepare;
 mod reattachment;
 mod rebuild_zone;
@@ -57,7 +58,7 @@ use crate::{
 use new_names::check_new_names;
 use prepare::first_shard;
 use shardline_backend::BackendStatement;
-use shardline_ddl::{foreign_keys, introduced_strings, sharding};
+use shardline_ddl::{foreign_keys, sharding};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeError},
@@ -82,15 +83,7 @@ impl Session {
         sql: &[u8],
         position: Position,
     ) -> Result<(), Failure> {
-        let has_columns = matches!(
-            ddl.kind,
-            DdlKind::CreateTable { .. }
-                | DdlKind::CreateTableAs { .. }
-                | DdlKind::AlterTable { .. }
-        );
-        let rewritten = (has_columns && self.exec.mode.is_mariadb())
-            .then(|| introduced_strings::rewrite_defaults(&ddl.sql, self.exec.mode));
-        let rewritten = rewritten.flatten().map(|sql| Ddl { kind: ddl.kind.clone(), sql });
+        let rewritten = portable::rewrite(&self.exec, ddl);
         let ddl = rewritten.as_ref().unwrap_or(ddl);
         match &ddl.kind {
             DdlKind::CreateTableAs { table, .. } if self.exec.is_temporary(table) => {
@@ -135,7 +128,11 @@ impl Session {
             DdlKind::CreateTableAs { .. } => AuditCategory::FilledTable,
             _ => AuditCategory::Schema,
         };
-        self.run_audited(concern, sql, async |own| own.define(ddl, sql, position).await).await
+        let own_setting = portable::keep_timestamps(&mut self.exec, ddl);
+        let defined =
+            self.run_audited(concern, sql, async |own| own.define(ddl, sql, position).await).await;
+        portable::restore_timestamp_defaults(&mut self.exec, own_setting);
+        defined
     }
 
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {

@@ -247,6 +247,14 @@ impl Alteration<'_> {
                     && (has_checks(self.changes.old) || has_checks(self.changes.new)),
                 "MySQL lets no two tables have CHECK constraints of the same name",
             ),
+            (
+                !mode.is_mariadb()
+                    && mapping::makes_members_binary(
+                        (self.changes.old, self.changes.new),
+                        self.changes.clauses,
+                    ),
+                "it converts the members of an ENUM or SET to binary strings",
+            ),
         ];
         if let Some((_, reason)) = obstacles.into_iter().find(|(applies, _)| *applies) {
             return Ok(Err(reason.to_owned()));

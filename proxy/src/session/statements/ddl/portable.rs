@@ -1,0 +1,49 @@
+//! Makes DDL mean the same on every MariaDB server, and for a copy of its table in another database.
+
+use crate::execute::Executor;
+use shardline_backend::state::SqlLiteral;
+use shardline_ddl::{inherited_collation::with_database_charset, introduced_strings};
+use shardline_router::plan::{Ddl, DdlKind};
+
+const EXPLICIT_DEFAULTS: &str = "explicit_defaults_for_timestamp";
+
+/// Returns the statement with what it leaves to its context spelled out, if there is any.
+pub(super) fn rewrite(exec: &Executor, ddl: &Ddl) -> Option<Ddl> {
+    let (DdlKind::CreateTable { table, .. }
+    | DdlKind::CreateTableAs { table, .. }
+    | DdlKind::AlterTable { table, .. }) = &ddl.kind
+    else {
+        return None;
+    };
+    if !exec.mode.is_mariadb() {
+        return None;
+    }
+    let introduced = introduced_strings::rewrite_defaults(&ddl.sql, exec.mode);
+    let sql = introduced.as_deref().unwrap_or(&ddl.sql);
+    let catalog = exec.catalog();
+    let database = catalog.databases.get(&table.database);
+    let spelled = database.and_then(|it| with_database_charset(sql, exec.mode, &it.collation));
+    spelled.or(introduced).map(|sql| Ddl { kind: ddl.kind.clone(), sql })
+}
+
+/// Without `explicit_defaults_for_timestamp`, an ALTER may give an existing TIMESTAMP column `ON UPDATE`,
+/// depending on the connection's previous statement. This turns the variable on for a statement that
+/// defines no such column, and returns the session's value.
+pub(super) fn keep_timestamps(exec: &mut Executor, ddl: &Ddl) -> Option<SqlLiteral> {
+    let is_alter = matches!(ddl.kind, DdlKind::AlterTable { .. } | DdlKind::Reshard { .. });
+    let mut words = ddl.sql.split(|it| !it.is_ascii_alphanumeric() && *it != b'_');
+    if !is_alter || !exec.mode.is_mariadb() || words.any(|it| it.eq_ignore_ascii_case(b"TIMESTAMP"))
+    {
+        return None;
+    }
+    let own = exec.state.variable(EXPLICIT_DEFAULTS)?.clone();
+    exec.state.set_variable(EXPLICIT_DEFAULTS, SqlLiteral::integer(1)).ok().map(|_| own)
+}
+
+/// Undoes [`keep_timestamps`].
+pub(super) fn restore_timestamp_defaults(exec: &mut Executor, own: Option<SqlLiteral>) {
+    if let Some(own) = own {
+        // The session had room for this value.
+        let _ = exec.state.set_variable(EXPLICIT_DEFAULTS, own);
+    }
+}
