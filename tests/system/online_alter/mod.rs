@@ -1,5 +1,6 @@
 //! Tests ALTER TABLE through a shadow table: no write is lost, whatever fails meanwhile.
 
+mod context;
 mod conversions;
 mod hostile;
 mod in_place;
