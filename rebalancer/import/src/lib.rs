@@ -57,9 +57,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Inconsistency {
     /// The object's database.
     pub database: String,
-    /// The object's name.
+    /// The object's name, or `*` for the database itself.
     pub name: String,
-    /// `table`, `trigger`, `function`, `procedure` or `view`.
+    /// `database`, `table`, `trigger`, `function`, `procedure` or `view`.
     pub kind: String,
     /// What differs.
     pub problem: String,

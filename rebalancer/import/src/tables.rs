@@ -269,24 +269,37 @@ pub(crate) async fn define_database(
     dialect: &Dialect,
     database: &str,
 ) -> Result<()> {
+    for sql in database_changes((origin, target), dialect, database).await? {
+        target.run(sql).await?;
+    }
+    Ok(())
+}
+
+/// Returns the statements that give the target's database the origin's collation and comment.
+pub(crate) async fn database_changes(
+    (origin, target): (&mut Server, &mut Server),
+    dialect: &Dialect,
+    database: &str,
+) -> Result<Vec<String>> {
     let collation = origin.value(&information_schema::collation_sql(database)).await?;
     let own = target.value(&information_schema::collation_sql(database)).await?;
     let wanted = dialect.collation(&collation).unwrap_or(&collation);
     if collation.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    let name = quote_identifier(database);
+    let (name, mut changes) = (quote_identifier(database), Vec::new());
     if own != wanted {
         let verb = if own.is_empty() { "CREATE" } else { "ALTER" };
-        target.run(format!("{verb} DATABASE {name} COLLATE {}", quote_identifier(wanted))).await?;
+        changes.push(format!("{verb} DATABASE {name} COLLATE {}", quote_identifier(wanted)));
     }
 
-    let comments =
-        database_comment(origin, database).await?.zip(database_comment(target, database).await?);
+    let is_new = own.is_empty() && target.family() == Family::Mariadb;
+    let own_comment = database_comment(target, database).await?.or(is_new.then(String::new));
+    let comments = database_comment(origin, database).await?.zip(own_comment);
     if let Some((wanted, _)) = comments.filter(|(wanted, own)| wanted != own) {
-        target.run(format!("ALTER DATABASE {name} COMMENT {}", quote_string(&wanted))).await?;
+        changes.push(format!("ALTER DATABASE {name} COMMENT {}", quote_string(&wanted)));
     }
-    Ok(())
+    Ok(changes)
 }
 
 /// `None` on MySQL and before MariaDB 10.5, whose databases have no comments.

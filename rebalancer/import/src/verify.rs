@@ -3,6 +3,7 @@
 //! A row that the engine's verifier cannot match is read with the origin's binlog position under a
 //! shared lock, and compared when the target is at that position. That settles it even for a hot row.
 
+mod databases;
 mod definitions;
 mod row_contents;
 
@@ -111,6 +112,9 @@ impl Link {
                 self.verify_and_recheck(name, repairs, &mut result, tracker)
                     .await
                     .map_err(|it| it.during(format!("verify {name}")))?;
+            }
+            for database in &databases {
+                Box::pin(self.verify_database(database, repairs, &mut result, tracker)).await?;
             }
             if self.target.side == shardline_model::import::Side::Cluster {
                 Box::pin(self.replace_differing_programs(tracker)).await?;
@@ -245,6 +249,9 @@ impl Link {
             for one in &found {
                 match ObjectKind::named(&one.kind) {
                     Some(kind) => self.target.drop_object(kind, &one.name()).await?,
+                    None if one.kind == "database" => {
+                        self.target.reassign_collation(&one.database).await?
+                    }
                     None => drop(tables.insert(one.name())),
                 }
             }

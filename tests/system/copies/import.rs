@@ -207,6 +207,8 @@ mod slow {
                 "UPDATE d.rate SET percent = 99",
                 "DELETE FROM d.INDEX",
                 "ALTER TABLE d.account ALTER balance SET DEFAULT 1",
+                "ALTER TABLE d.account MODIFY number INT AFTER balance",
+                "ALTER DATABASE d COLLATE ascii_bin",
             ] {
                 let index = sql::value(&mut server, "SHOW TABLES FROM d LIKE '\\_%'").await?;
                 sql::run(&mut server, &[damage.replace("INDEX", &index)]).await?;
@@ -217,6 +219,21 @@ mod slow {
                 );
                 import.ends_with(0, "verify 1 --repair").await?;
             }
+        }
+
+        for shard in ["s1", "s2"] {
+            let mut server = cluster.connect_shard(shard).await?;
+            sql::run(&mut server, &["ALTER DATABASE d COLLATE ascii_bin"]).await?;
+        }
+        let message = import.ends_with(1, cutover).await?;
+        ensure!(message.contains("1 rows or definitions differ"), "{message}");
+        import.ends_with(0, "verify 1 --repair").await?;
+        let collation = "SELECT default_collation_name FROM information_schema.schemata \
+                         WHERE schema_name = 'd'";
+        let wanted = sql::value(&mut source.server.connect().await?, collation).await?;
+        for shard in ["s1", "s2"] {
+            let found = sql::value(&mut cluster.connect_shard(shard).await?, collation).await?;
+            ensure!(found == wanted, "{shard}: {found}");
         }
 
         let mut server = cluster.connect_shard("s2").await?;

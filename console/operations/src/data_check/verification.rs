@@ -8,6 +8,7 @@ use super::{
 use crate::control::ControlPlane;
 use shardline_admin::error::OperationError;
 use shardline_backup::logical::session::Session;
+use shardline_ddl::information_schema::collation_sql;
 use shardline_import::Inconsistency;
 use shardline_model::catalog::{Catalog, Table, TableKind};
 use shardline_replicate::verify::programs;
@@ -34,7 +35,7 @@ fn inconsistency(table: &Table, problem: String) -> Inconsistency {
 }
 
 impl ControlPlane {
-    /// Returns the tables and programs of these databases whose definitions differ between shards.
+    /// Returns these databases, their tables and their programs if their definitions differ between shards.
     pub(crate) async fn compare_shards(
         &self,
         databases: &[String],
@@ -57,9 +58,32 @@ impl ControlPlane {
             }
         }
         for database in databases {
+            found.extend(self.compare_collations(&catalog, database).await?);
             found.extend(self.compare_programs(&catalog, database).await?);
         }
         Ok(found)
+    }
+
+    async fn compare_collations(
+        &self,
+        catalog: &Catalog,
+        database: &str,
+    ) -> Result<Option<Inconsistency>, OperationError> {
+        let mut first = None;
+        for shard in catalog.shards.values().filter(|it| !catalog.is_joining(it.id)) {
+            let mut session = Session::on_server(&shard.primary, &self.account).await?;
+            let own = session.texts(&collation_sql(database)).await?;
+            let (other, wanted) = first.get_or_insert((&shard.name, own.clone()));
+            if own != *wanted {
+                return Ok(Some(Inconsistency {
+                    database: database.to_owned(),
+                    name: "*".to_owned(),
+                    kind: "database".to_owned(),
+                    problem: format!("the database's collation on {other} and on {}", shard.name),
+                }));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if the shards disagree on a stored program or on a broadcast table's rows, since a new
