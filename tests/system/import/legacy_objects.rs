@@ -244,4 +244,38 @@ mod slow {
         ensure!(sql::rows(&mut cluster.connect().await?, status).await? == [["ENABLED"]]);
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_keeps_the_status_of_events_whose_scheduler_was_off() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "SET GLOBAL event_scheduler = OFF",
+            "CREATE DATABASE shop",
+            "CREATE USER owner ACCOUNT LOCK",
+        ];
+        source.run(&setup).await?;
+        let events = ["a", "b", "c", "d"].map(|name| {
+            format!(
+                "CREATE DEFINER = owner EVENT shop.{name} ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1"
+            )
+        });
+        source.run(&events).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        let changes = [
+            "ALTER EVENT shop.B DISABLE",
+            "ALTER EVENT shop.c ENABLE",
+            "ALTER EVENT shop.d ENABLE",
+            "ALTER EVENT shop.d DISABLE",
+        ];
+        sql::run(&mut cluster.connect().await?, &changes).await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+
+        let status = "SELECT status FROM information_schema.events WHERE event_schema = 'shop' \
+                      ORDER BY event_name";
+        let found = sql::rows(&mut source.server.connect().await?, status).await?.concat();
+        ensure!(found == ["ENABLED", "DISABLED", "ENABLED", "DISABLED"], "{found:?}");
+        Ok(())
+    }
 }

@@ -57,6 +57,7 @@ impl Link {
             Effect::Elsewhere => {
                 checkpoint.has_foreign_statements |= tracker.job.settings.follows_only
             }
+            Effect::EventStatus(name) => self.disable_kept_event(&name).await?,
             Effect::Objects(kind, names) => {
                 checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
                 let was_stale = std::mem::replace(&mut checkpoint.has_stale_list, true);
@@ -104,6 +105,20 @@ impl Link {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
+    }
+
+    /// A cutover leaves the old server's events enabled if its scheduler is off. Once a client has set
+    /// the status of one, the cluster's counts: a rollback enables the event if it is enabled there.
+    async fn disable_kept_event(&mut self, name: &Name) -> Result<()> {
+        if self.target.side == Side::Cluster {
+            return Ok(());
+        }
+        for (event, status) in self.target.objects(&name.0, ObjectKind::Event).await? {
+            if status == "ENABLED" && event.1.to_lowercase() == name.1.to_lowercase() {
+                self.target.set_event(&event, "DISABLE").await?;
+            }
+        }
+        Ok(())
     }
 
     /// Finds the tables to copy after an unknown change at `at`: the one that its incident names, and those

@@ -27,6 +27,8 @@ pub(super) enum Effect {
     Copy(Vec<Name>),
     /// Replace these objects.
     Objects(ObjectKind, Vec<Name>),
+    /// It only enables or disables this event.
+    EventStatus(Name),
     /// It creates, changes or drops this database.
     Database(String),
     /// It may have changed any row.
@@ -145,8 +147,13 @@ pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> 
     };
 
     let is_repeatable = match &subject {
-        // An event's status does not matter on the target, and the import changes it itself.
-        Subject::Nothing | Subject::EventStatus => return Effect::Nothing,
+        Subject::Nothing => return Effect::Nothing,
+        Subject::EventStatus(name) => {
+            let Name(database, event) = written(name);
+            let name = Name(fold(&database), event);
+            let is_imported = databases.contains(&name.0);
+            return if is_imported { Effect::EventStatus(name) } else { Effect::Nothing };
+        }
         Subject::Rows | Subject::Unknown => {
             let is_used = |name: &String| mentioned.iter().any(|it| it.0 == name.to_lowercase());
             let other =
@@ -227,7 +234,11 @@ mod tests {
             ("CREATE TABLE o.t LIKE t", Effect::Nothing),
             ("DROP TEMPORARY TABLE t", Effect::Nothing),
             ("GRANT SELECT ON d.* TO x", Effect::Nothing),
-            ("ALTER DEFINER=`a`@`%` EVENT `d`.`e` DISABLE", Effect::Nothing),
+            (
+                "ALTER DEFINER=`a`@`%` EVENT `d`.`e` DISABLE",
+                Effect::EventStatus(Name("d".into(), "e".into())),
+            ),
+            ("ALTER EVENT o.e ENABLE", Effect::Nothing),
             (
                 "CREATE DEFINER=`a`@`%` TRIGGER g BEFORE INSERT ON t FOR EACH ROW DO 1",
                 Effect::Objects(ObjectKind::Trigger, names("g")),

@@ -35,8 +35,8 @@ pub enum Subject {
         /// The table of a new trigger.
         table: Option<Name>,
     },
-    /// It only enables or disables an event.
-    EventStatus,
+    /// It only enables or disables this event.
+    EventStatus(Name),
     /// It creates, alters or drops a database.
     Database {
         /// Its name, if its tables are dropped.
@@ -93,7 +93,7 @@ impl Subject {
             }
             "TABLE" | "TABLES" if verb.is_any("RENAME") => Self::Rename(names()?),
             "TABLE" | "TABLES" => Self::Tables(names()?),
-            "EVENT" if sets_only_status(cursor) => Self::EventStatus,
+            "EVENT" if sets_only_status(cursor) => Self::EventStatus(Name::parse(&mut cursor)?),
             _ => {
                 let table = name_after(cursor, "ON").filter(|_| kind == "TRIGGER");
                 let mut names = names()?;
@@ -113,7 +113,7 @@ impl Subject {
             }
             Self::Objects { table, .. } => table.iter().collect(),
             Self::Nothing
-            | Self::EventStatus
+            | Self::EventStatus(_)
             | Self::Database { .. }
             | Self::Rows
             | Self::Unknown => Vec::new(),
