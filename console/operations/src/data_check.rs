@@ -265,7 +265,7 @@ impl Check<'_> {
                 .await;
                 if report.repaired > 0
                     && let Err(error) =
-                        repaired_ids::advance_counter(self.control, &subject, &self.authority).await
+                        repaired_ids::skip_copied_ids(self.control, &subject, &self.authority).await
                 {
                     report.set_error(&format!("cannot advance AUTO_INCREMENT: {}", error.message));
                 }

@@ -75,6 +75,10 @@ mod slow {
         ];
         sql::run(&mut client, &later).await?;
         load(&cluster, &api, "moved-rows.sql").await?;
+        let mut server = cluster.shards[1].connect().await?;
+        let staging = sql::value(&mut server, "SHOW TABLES FROM _shardline LIKE 'saved%'").await?;
+        let unissued_id = format!("INSERT INTO _shardline.{staging} VALUES (500000, 6, 6)");
+        sql::run(&mut server, &[unissued_id]).await?;
         let rows = "SELECT GROUP_CONCAT(id, ':', k, ':', n ORDER BY id) FROM d.t";
         ensure!(sql::value(&mut client, rows).await? == "1:50:2,9:2:2");
         let report = run(&api, 2, "inspect data repair").await?;
@@ -82,9 +86,13 @@ mod slow {
             report.contains("has other values") && report.contains("violates a unique key"),
             "{report}"
         );
-        ensure!(sql::value(&mut client, rows).await? == "1:50:2,3:3:3,4:4:4,5:5:5,9:2:2");
+        ensure!(
+            sql::value(&mut client, rows).await? == "1:50:2,3:3:3,4:4:4,5:5:5,9:2:2,500000:6:6"
+        );
+        sql::run(&mut client, &["INSERT INTO d.t (k) VALUES (0)"]).await?;
+        ensure!(sql::value(&mut client, "SELECT id > 500000 FROM d.t WHERE k = 0").await? == "1");
 
-        sql::run(&mut client, &["DELETE FROM d.t WHERE k IN (3, 5)"]).await?;
+        sql::run(&mut client, &["DELETE FROM d.t WHERE k IN (0, 3, 5, 6)"]).await?;
         run(&api, 0, "inspect data repair").await?;
         ensure!(sql::value(&mut client, rows).await? == "1:50:2,4:4:4,9:2:2");
         Ok(())

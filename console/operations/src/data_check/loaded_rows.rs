@@ -92,6 +92,7 @@ impl Scan<'_> {
             );
             return Err(OperationError::precondition("data_check", text));
         }
+        super::repaired_ids::skip_saved_ids(self.control, loaded).await?;
         let create = format!("CREATE TABLE {INTERNAL_DATABASE}.{marker} (id INT PRIMARY KEY)");
         server.query(loaded.shard, &create).await?;
         Ok(current.has_newer_checks(&staging))
