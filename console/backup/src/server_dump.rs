@@ -213,6 +213,6 @@ fn load_settings(family: Family) -> String {
     format!(
         "SET autocommit = 1, foreign_key_checks = 0, innodb_strict_mode = 0, \
          explicit_defaults_for_timestamp = 1, {own} {}",
-        shardline_model::session_defaults::VECTOR_DEFAULTS
+        shardline_model::session_defaults::assign_vector_defaults()
     )
 }

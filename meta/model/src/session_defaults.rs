@@ -3,10 +3,15 @@
 
 use std::sync::LazyLock;
 
-/// Makes a vector index without options mean what it does in a definition that MariaDB has printed.
-/// It is the end of a `SET` statement.
-pub const VECTOR_DEFAULTS: &str =
-    "/*M!110700 , mhnsw_default_distance = 'euclidean', mhnsw_default_m = 6 */";
+/// What a vector index without options means in a definition that MariaDB has printed.
+pub const VECTOR_DEFAULTS: [(&str, &str); 2] =
+    [("mhnsw_default_distance", "euclidean"), ("mhnsw_default_m", "6")];
+
+/// The end of a `SET` statement that assigns the [`VECTOR_DEFAULTS`], if the server has them.
+pub fn assign_vector_defaults() -> String {
+    let assignments = VECTOR_DEFAULTS.map(|(name, value)| format!(", {name} = {value}"));
+    format!("/*M!110700 {} */", assignments.concat())
+}
 
 /// The SQL modes that change how a statement or a value is read. A connection has one only if its
 /// session has set it, so that a proxy and a server never disagree on what a statement says.

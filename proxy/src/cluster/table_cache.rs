@@ -14,6 +14,11 @@ use shardline_model::{
     replay::UNLOGGED_VARIABLES,
 };
 
+/// Whether the table has such a default. Its DDL must hold other statements, which would open it again.
+pub(crate) fn has_opener_default(table: &Table) -> bool {
+    !table.is_view() && table.columns.iter().any(depends_on_opener)
+}
+
 fn depends_on_opener(column: &Column) -> bool {
     let expression = column.default.as_deref().unwrap_or_default();
     column.may_have_constant_default()
@@ -24,7 +29,7 @@ fn depends_on_opener(column: &Column) -> bool {
 
 /// Makes a shard open the table again, if it has such a default.
 pub(crate) async fn reopen(shared: &Shared, shard: ShardId, table: &Table) -> Result<(), Failure> {
-    if table.is_view() || !table.columns.iter().any(depends_on_opener) {
+    if !has_opener_default(table) {
         return Ok(());
     }
     let flush = format!("FLUSH LOCAL TABLES {}", full_name(&name_of(table)));

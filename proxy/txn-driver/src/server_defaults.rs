@@ -24,8 +24,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// If one of these changes, the pooled connections that have its old value are closed.
 const READ: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('binlog_format', 'binlog_row_image', \
      'binlog_row_value_options', 'block_encryption_mode', 'default_regex_flags', \
-     'default_week_format', 'div_precision_increment', 'lc_time_names', 'old_passwords', \
-     'sql_mode', 'time_zone', 'transaction_isolation', 'tx_isolation')";
+     'default_week_format', 'div_precision_increment', 'explicit_defaults_for_timestamp', \
+     'lc_time_names', 'old_passwords', 'sql_mode', 'time_zone', 'transaction_isolation', 'tx_isolation')";
 
 /// The settings of the first shard that responds.
 #[derive(Debug, Default)]

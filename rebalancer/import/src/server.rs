@@ -7,7 +7,7 @@ use crate::{
     zones::ZoneSearch,
 };
 use shardline_binlog::{Family, request::DumpFlags, undo};
-use shardline_model::session_defaults::{UNRESTRICTED, VECTOR_DEFAULTS};
+use shardline_model::session_defaults::{UNRESTRICTED, assign_vector_defaults};
 use shardline_model::{
     catalog::ServerAddress,
     import::{Side, SourceLogin},
@@ -195,7 +195,7 @@ impl Address {
             Family::Mariadb => "check_constraint_checks = 0, innodb_strict_mode = 0",
             Family::Mysql => "information_schema_stats_expiry = 0",
         };
-        server.run(format!("{UNRESTRICTED}, {own} {VECTOR_DEFAULTS}")).await?;
+        server.run(format!("{UNRESTRICTED}, {own} {}", assign_vector_defaults())).await?;
         Ok(server)
     }
 }

@@ -3,8 +3,8 @@
 
 mod slow {
     use crate::online_alter::conversions::Pair;
-    use anyhow::Result;
-    use shardline_tests::sql;
+    use anyhow::{Result, ensure};
+    use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_null_in_a_new_primary_key_becomes_zero_without_strict_mode() -> Result<()> {
@@ -54,8 +54,9 @@ mod slow {
         let columns = "id INT PRIMARY KEY, v INT, booked TIMESTAMP NOT NULL";
         pair.fill(columns, "VALUES (1, 1, '2001-01-01')").await?;
         sql::run(&mut pair.proxy, &["SET explicit_defaults_for_timestamp = 0"]).await?;
-        assert_eq!(pair.compare("", "MODIFY v BIGINT").await?, None);
-        sql::run(&mut pair.proxy, &["CREATE INDEX i ON t (v)", "UPDATE t SET v = 2"]).await?;
+        assert_eq!(pair.compare("", "MODIFY v BIGINT COMMENT 'no timestamp'").await?, None);
+        sql::run(&mut pair.proxy, &["CREATE INDEX `timestamp` ON t (v)", "UPDATE t SET v = 2"])
+            .await?;
         let found = "SELECT YEAR(booked), @@explicit_defaults_for_timestamp FROM t";
         assert_eq!(sql::rows(&mut pair.proxy, found).await?, [["2001", "0"]]);
         Ok(())
@@ -70,6 +71,37 @@ mod slow {
         let named = "ALTER TABLE t MODIFY v BIGINT, DROP x ASYNC";
         assert_eq!(sql::error_of(&mut pair.proxy, named).await?, 1846);
         assert_eq!(pair.compare("", "MODIFY v BIGINT, DROP w").await?, None);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_global_setting_gives_no_other_timestamp_column_on_update() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, v INT, booked TIMESTAMP NOT NULL) SHARD BY HASH (id)",
+            "INSERT INTO d.t VALUES (1, 1, '2001-01-01'), (2, 1, '2001-01-01'), (3, 1, '2001-01-01')",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        for shard in ["s1", "s2"] {
+            let lax = "SET GLOBAL explicit_defaults_for_timestamp = 0";
+            sql::run(&mut cluster.connect_shard(shard).await?, &[lax]).await?;
+        }
+
+        let setting = "SELECT @@explicit_defaults_for_timestamp";
+        wait::until("the sessions have the new setting", HANG, async || {
+            ensure!(sql::value(&mut cluster.connect().await?, setting).await? == "0");
+            Ok(())
+        })
+        .await?;
+        let mut client = cluster.connect().await?;
+        for change in ["MODIFY v BIGINT", "ADD INDEX (v)", "ADD w INT", "FORCE"] {
+            let alter = format!("ALTER TABLE d.t {change}");
+            sql::run(&mut client, &[&*alter, "UPDATE d.t SET v = v + 1"]).await?;
+            let years = sql::rows(&mut client, "SELECT DISTINCT YEAR(booked) FROM d.t").await?;
+            assert_eq!(years, [["2001"]], "{change}");
+        }
+        assert_eq!(sql::value(&mut client, setting).await?, "0");
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ use shardline_codec::{
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
-    session_defaults::{UNRESTRICTED, VECTOR_DEFAULTS},
+    session_defaults::{UNRESTRICTED, assign_vector_defaults},
     sql::quote_identifier,
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
@@ -149,7 +149,8 @@ impl Session {
         // Otherwise a TIMESTAMP without a default would get one, and ON UPDATE.
         let _ = session.run("SET explicit_defaults_for_timestamp = 1").await;
         // An existing table need not pass these checks. On MySQL, the account may lack the privilege.
-        let _ = session.run(&format!("SET innodb_strict_mode = 0 {VECTOR_DEFAULTS}")).await;
+        let _ =
+            session.run(&format!("SET innodb_strict_mode = 0 {}", assign_vector_defaults())).await;
         Ok(session)
     }
 

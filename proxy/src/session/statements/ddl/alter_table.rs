@@ -16,6 +16,7 @@ use crate::{
     cluster::{
         collations,
         schema::{Definition, full_name, name_of, texts},
+        table_cache,
     },
     error::{SqlError, failure::Failure, number::NOT_SUPPORTED},
     execute::Executor,
@@ -224,6 +225,7 @@ async fn complete(
             && wanted.back.is_some()
             && now == table);
     wanted.online = changes_no_result
+        && !(exec.mode.is_mariadb() && table_cache::has_opener_default(old))
         && restart.is_none()
         && wanted.behind.is_empty()
         && wanted.first.is_empty()

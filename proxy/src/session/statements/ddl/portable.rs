@@ -4,6 +4,7 @@ use crate::execute::Executor;
 use shardline_backend::state::SqlLiteral;
 use shardline_ddl::{inherited_collation::with_database_charset, introduced_strings};
 use shardline_router::plan::{Ddl, DdlKind};
+use shardline_syntax::ddl::{AlterTable, Element};
 
 const EXPLICIT_DEFAULTS: &str = "explicit_defaults_for_timestamp";
 
@@ -26,24 +27,33 @@ pub(super) fn rewrite(exec: &Executor, ddl: &Ddl) -> Option<Ddl> {
     spelled.or(introduced).map(|sql| Ddl { kind: ddl.kind.clone(), sql })
 }
 
+/// A session's own value of a variable, or `None` for the servers' global one.
+pub(super) struct SessionValue(Option<SqlLiteral>);
+
 /// Without `explicit_defaults_for_timestamp`, an ALTER may give an existing TIMESTAMP column `ON UPDATE`,
 /// depending on the connection's previous statement. This turns the variable on for a statement that
-/// defines no such column, and returns the session's value.
-pub(super) fn keep_timestamps(exec: &mut Executor, ddl: &Ddl) -> Option<SqlLiteral> {
+/// defines no such column, and returns what it was.
+pub(super) fn keep_timestamps(exec: &mut Executor, ddl: &Ddl) -> Option<SessionValue> {
     let is_alter = matches!(ddl.kind, DdlKind::AlterTable { .. } | DdlKind::Reshard { .. });
-    let mut words = ddl.sql.split(|it| !it.is_ascii_alphanumeric() && *it != b'_');
-    if !is_alter || !exec.mode.is_mariadb() || words.any(|it| it.eq_ignore_ascii_case(b"TIMESTAMP"))
+    let defines_timestamp = |alter: AlterTable| {
+        alter.elements().filter_map(Element::column).any(|it| it.type_name == "timestamp")
+    };
+    if !is_alter
+        || !exec.mode.is_mariadb()
+        || AlterTable::parse(&ddl.sql, exec.mode).is_some_and(defines_timestamp)
     {
         return None;
     }
-    let own = exec.state.variable(EXPLICIT_DEFAULTS)?.clone();
-    exec.state.set_variable(EXPLICIT_DEFAULTS, SqlLiteral::integer(1)).ok().map(|_| own)
+    let own = SessionValue(exec.state.variable(EXPLICIT_DEFAULTS).cloned());
+    exec.state.set_variable(EXPLICIT_DEFAULTS, SqlLiteral::integer(1)).ok().map(|()| own)
 }
 
 /// Undoes [`keep_timestamps`].
-pub(super) fn restore_timestamp_defaults(exec: &mut Executor, own: Option<SqlLiteral>) {
-    if let Some(own) = own {
+pub(super) fn restore_timestamp_defaults(exec: &mut Executor, own: Option<SessionValue>) {
+    match own {
         // The session had room for this value.
-        let _ = exec.state.set_variable(EXPLICIT_DEFAULTS, own);
+        Some(SessionValue(Some(own))) => drop(exec.state.set_variable(EXPLICIT_DEFAULTS, own)),
+        Some(SessionValue(None)) => exec.state.set_variable_default(EXPLICIT_DEFAULTS),
+        None => {}
     }
 }

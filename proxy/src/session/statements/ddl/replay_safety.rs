@@ -10,6 +10,7 @@ use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
 use shardline_model::{
     catalog::Column,
     replay::{self, UNLOGGED_VARIABLES},
+    session_defaults::VECTOR_DEFAULTS,
 };
 use shardline_syntax::ddl::AttributeKind;
 
@@ -49,9 +50,7 @@ pub(super) async fn check_vector_defaults(
     exec: &Executor,
     definition: &str,
 ) -> Result<(), SqlError> {
-    let mut defaults =
-        [("mhnsw_default_distance", "euclidean"), ("mhnsw_default_m", "6")].into_iter();
-    let changed = defaults.find(|(name, default)| {
+    let changed = VECTOR_DEFAULTS.into_iter().find(|(name, default)| {
         exec.state.variable(name).is_some_and(|it| !it.plain_text().eq_ignore_ascii_case(default))
     });
     if let Some((name, _)) = changed
