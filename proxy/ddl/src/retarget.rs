@@ -2,8 +2,9 @@
 
 use crate::spec::full_name;
 use shardline_lexer::SqlMode;
+use shardline_model::sql::quote_identifier;
 use shardline_router::plan::TableName;
-use shardline_syntax::ddl::{Statement, splice};
+use shardline_syntax::ddl::{Span, Statement, splice};
 
 /// A database that does not exist. Unqualified parent tables of a copy are placed in it, so that
 /// none of Shardline's own tables is taken for one.
@@ -23,7 +24,7 @@ pub fn retarget(
     renamed: Option<&TableName>,
 ) -> Option<Vec<u8>> {
     let statement = Statement::parse(sql, mode)?;
-    let mut edits = vec![(statement.name().span.clone(), full_name(copy))];
+    let mut edits = rename(&statement, sql, mode, copy);
     if let Statement::Alter(alter) = &statement {
         edits.extend(
             alter.new_names().map(|it| (it.span.clone(), full_name(renamed.unwrap_or(copy)))),
@@ -44,13 +45,27 @@ pub fn with_real_parents(
     copy: &TableName,
 ) -> Option<Vec<u8>> {
     let statement = Statement::parse(sql, mode)?;
-    let mut edits = vec![(statement.name().span.clone(), full_name(copy))];
+    let mut edits = rename(&statement, sql, mode, copy);
     for parent in statement.elements().into_iter().filter_map(|it| Some(&it.reference()?.parent)) {
         let database = parent.database.as_ref().unwrap_or(&table.database).clone();
         let real = TableName { database, table: parent.table.clone() };
         edits.push((parent.span.clone(), full_name(if real == *table { copy } else { &real })));
     }
     Some(splice(sql, edits))
+}
+
+/// Returns the edits that put `copy` in place of the statement's table.
+fn rename(
+    statement: &Statement,
+    sql: &[u8],
+    mode: SqlMode,
+    copy: &TableName,
+) -> Vec<(Span, String)> {
+    let qualifier = format!("{}.", quote_identifier(&copy.table));
+    let qualifiers = statement.own_qualifiers(sql, mode).into_iter();
+    let mut edits = Vec::from_iter(qualifiers.map(|span| (span, qualifier.clone())));
+    edits.push((statement.name().span.clone(), full_name(copy)));
+    edits
 }
 
 #[cfg(test)]
@@ -97,5 +112,23 @@ mod tests {
             expected("ALTER TABLE `d`.`c` RENAME COLUMN a TO b, RENAME AS `d`.`m`")
         );
         assert_eq!(check("ALTER TABLE", None), None);
+        assert_eq!(
+            check(
+                "ALTER TABLE x.t ADD b INT AS (t.a + x.t.a + y.t.a), ADD CHECK (`t`.a > u.a)",
+                None
+            ),
+            expected(
+                "ALTER TABLE `d`.`c` ADD b INT AS (`c`.a + `c`.a + y.t.a), ADD CHECK (`c`.a > u.a)"
+            )
+        );
+        assert_eq!(
+            check("CREATE INDEX i ON t.t ((t.a + 1))", None),
+            expected("CREATE INDEX i ON `d`.`c` ((`c`.a + 1))")
+        );
+        let others = "(a INT DEFAULT NEXTVAL(t.s) REFERENCES t.p (a), b INT DEFAULT (NEXT VALUE FOR t.s + t.f()))";
+        assert_eq!(
+            check(&format!("CREATE TABLE t {others}"), None),
+            expected(&format!("CREATE TABLE `d`.`c` {others}"))
+        );
     }
 }

@@ -10,6 +10,7 @@ mod fixed_scale;
 mod load_obstacles;
 mod mariadb;
 mod options;
+mod own_qualifiers;
 mod shown;
 mod subject;
 #[cfg(test)]

@@ -104,4 +104,16 @@ mod slow {
         assert_eq!(sql::value(&mut client, setting).await?, "0");
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_expression_may_qualify_a_column_with_its_table() -> Result<()> {
+        let mut pair = Pair::start().await?;
+        for added in ["v INT AS (t.a + 1) STORED", "v INT DEFAULT (t.a + 1)"] {
+            pair.fill("id INT PRIMARY KEY, a INT, w INT, b INT AS (t.id)", "(id, a) VALUES (1, 1)")
+                .await?;
+            assert_eq!(pair.compare("", &format!("ADD {added}, MODIFY w BIGINT")).await?, None);
+            assert_eq!(sql::value(&mut pair.proxy, "SELECT v FROM t").await?, "2");
+        }
+        Ok(())
+    }
 }
