@@ -14,6 +14,9 @@ use tokio::sync::Semaphore;
 /// needs its own mode has the table reopened up to this often.
 const REOPENS_MAX: u32 = 10;
 
+/// ER_DUP_ENTRY.
+const DUPLICATE_KEY: u16 = 1062;
+
 /// A multi-row INSERT.
 #[derive(Default)]
 pub(super) struct Insert {
@@ -65,6 +68,16 @@ impl InsertPool {
     }
 }
 
+fn with_remedy(error: OperationError) -> OperationError {
+    if error.server_number() != Some(DUPLICATE_KEY) {
+        return error;
+    }
+    error.hint(
+        "unless a client wrote this key meanwhile, two shards had it when the backup was taken; see \
+         \"Duplicate keys\" in the backup manual",
+    )
+}
+
 impl Sink for InsertPool {
     type Work = Insert;
     type Error = OperationError;
@@ -89,7 +102,7 @@ impl Sink for InsertPool {
         while let Err(error) = checks::insert(&mut session, &insert.table, &insert.sql).await {
             let is_stale = insert.settings.contains("NO_UNSIGNED_SUBTRACTION")
                 && error.message.contains("ERROR 1690 ");
-            reopened.next().filter(|_| is_stale).ok_or(error)?;
+            reopened.next().filter(|_| is_stale).ok_or_else(|| with_remedy(error))?;
             for mut server in
                 self.target.servers(&self.target.catalog().await?).await?.into_values()
             {
