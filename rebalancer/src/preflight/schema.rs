@@ -33,7 +33,7 @@ pub(super) fn check_table(table: &Table, spec: &TableSpec) -> Vec<Finding> {
         block(
             "primary_key",
             "the table has no primary key, so its rows cannot be identified".into(),
-            "add a primary key; ALTER TABLE ... SHARD BY adds an invisible one",
+            "add a primary key; ALTER TABLE ... SHARD BY adds an invisible one, also with the current shard key",
         );
     }
     if definition.system_versioned {

@@ -2,10 +2,11 @@
 //! definitions, and events.
 
 mod slow {
-    use crate::import::cluster;
+    use crate::{import::cluster, operations::ends_with};
     use anyhow::{Context, Result, ensure};
     use shardline_tests::{
-        import::{Source, compare},
+        UpCluster,
+        import::{ImportCommand, Source, compare},
         sql,
     };
 
@@ -276,6 +277,38 @@ mod slow {
                       ORDER BY event_name";
         let found = sql::rows(&mut source.server.connect().await?, status).await?.concat();
         ensure!(found == ["ENABLED", "DISABLED", "ENABLED", "DISABLED"], "{found:?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_table_with_only_a_unique_key_is_rebalanced_after_the_advised_alter() -> Result<()> {
+        let source = Source::start("shop").await?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (a INT NOT NULL, v INT, UNIQUE (a))",
+            "INSERT INTO shop.t VALUES (1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6)",
+        ];
+        source.run(&setup).await?;
+        let rules = "apiVersion: shardline/v1\nshards: 2\ndatabases:\n  shop:\n    create: false\n    \
+                     tables:\n      t: {shard_by: hash(a)}\n";
+        let cluster = UpCluster::start(&["--compute", "0"], Some(rules)).await?;
+        let (import, arguments) = (ImportCommand::of(&cluster), source.arguments("shop"));
+        let report = import.ends_with(0, &format!("check {arguments}")).await?;
+        let advice =
+            report.split_once("or run ").and_then(|it| it.1.split_once(" after the import"));
+        let alter = advice.with_context(|| report.clone())?.0;
+        import.ends_with(0, &format!("start {arguments} --yes")).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        import.ends_with(0, "finish 1 --yes").await?;
+
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &[alter, "UPDATE shop.t SET a = a + 100"]).await?;
+        ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+        ends_with(&cluster, 0, &["rebalance", "start", "--all", "--until", "finished", "--yes"])
+            .await?;
+
+        let rows = sql::rows(&mut client, "SELECT * FROM shop.t ORDER BY a").await?;
+        assert_eq!(rows, Vec::from_iter((1..=6).map(|it| [it + 100, it].map(|it| it.to_string()))));
         Ok(())
     }
 }

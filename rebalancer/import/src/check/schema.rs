@@ -18,7 +18,7 @@ use crate::{
 use shardline_advisor::{Placement, Schema, TableName, Workload};
 use shardline_ddl::{
     information_schema::{self, Definition},
-    sharding, unique,
+    row_id, sharding, unique,
 };
 use shardline_model::{
     catalog::{Catalog, TableKind, TableRule},
@@ -127,6 +127,16 @@ pub(super) async fn check(
         let sharding = created
             .and_then(|table| clause::of_table::readable_clause(table, &catalog))
             .unwrap_or("SINGLE".into());
+        if is_sharded && row_id::is_needed(&table.create) {
+            let message = format!(
+                "{name} has no primary key, so its rows cannot be rebalanced or change their shard key."
+            );
+            let fix = format!(
+                "Add one, or run ALTER TABLE {} {sharding} after the import, which adds an invisible one.",
+                name.quoted()
+            );
+            report.add(Warning, "key", message, fix);
+        }
         report.tables.push(CheckedTable { name: name.to_string(), rows, bytes, sharding });
     }
     report.tables.sort_by(|one, other| one.name.cmp(&other.name));

@@ -27,6 +27,7 @@ use shardline_ddl::{
     clauses::{self, AlterClauses},
     key_changes::{KeyChanges, Widening, renaming_back},
     mapping::Shape,
+    row_id,
     spec::RowCheck,
     unique,
 };
@@ -82,6 +83,14 @@ pub(super) async fn prepare(
     let (sql, tried) =
         Box::pin(super::implicit_indexes::dry_run_alter(exec, catalog, (table, now), sql)).await?;
     let AlterDryRun { mut definition, difference, texts: (before, after) } = tried;
+    // An imported table may lack the key that a sharded one gets. Its restated clause adds it.
+    if written.specs.is_empty()
+        && old.sharding().is_some()
+        && catalog.has_all_details()
+        && row_id::is_needed(&before)
+    {
+        return Ok(PreparedDdl::RowId(Box::new(Table::clone(old))));
+    }
     constant_defaults::check_replayable(exec, &definition.columns, &after).await?;
     super::replay_safety::check_vector_defaults(exec, &after).await?;
     let result = (&definition.columns[..], &*after);
