@@ -105,6 +105,28 @@ mod slow {
         sql::run(&mut client, &["DELETE FROM d.a WHERE id = -1"]).await?;
         ends_with(&cluster, 0, &restore).await?;
         ensure!(checksums(&mut client, "d").await? == before);
+
+        // The exchange waits for a transaction whose row the check before it could not see.
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        cancel(&cluster, &restore, "status", "loading rows", 100_001).await?;
+        let write = ["DELETE FROM d.a WHERE id = 1", "BEGIN", "INSERT INTO d.a VALUES (-2, 7)"];
+        sql::run(&mut client, &write).await?;
+        let commit = async {
+            wait::until("the exchange", HANG, async || {
+                let status = json(&cluster, &["restore", "status"]).await?.to_string();
+                ensure!(status.contains("replacing the old tables"), "{status}");
+                Ok(())
+            })
+            .await?;
+            sql::run(&mut client, &["COMMIT"]).await
+        };
+        let (refusal, ()) = tokio::try_join!(ends_with(&cluster, 1, &restore), commit)?;
+        ensure!(refusal.contains("has rows that are not from the backup"), "{refusal}");
+        let old =
+            sql::value(&mut client, r"SHOW TABLES FROM d LIKE '\_shardline\_old%\_a'").await?;
+        ensure!(
+            sql::value(&mut client, &format!("SELECT v FROM d.{old} WHERE id = -2")).await? == "7"
+        );
         Ok(())
     }
 }
