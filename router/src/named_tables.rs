@@ -1,8 +1,13 @@
 //! Finds the tables that a statement names from its tokens alone, without a catalog.
 
 use crate::{
-    call_dependencies, lexer::TokenKind, parse::Pieces, plan::TableName, planner::sequence,
-    table_refs, view::SessionView,
+    call_dependencies,
+    lexer::{Lexer, TokenKind, Tokens},
+    parse::Pieces,
+    plan::TableName,
+    planner::sequence,
+    table_refs,
+    view::SessionView,
 };
 use std::collections::BTreeSet;
 
@@ -24,6 +29,28 @@ pub struct NamedTables {
     pub changes_sequence: bool,
     /// Whether the statement defines or drops objects. Its names are then incomplete.
     pub is_definition: bool,
+    /// See [`shown_database`].
+    pub shown_database: Option<String>,
+}
+
+/// The database whose contents or definition a `SHOW` statement asks for by name.
+pub(crate) fn shown_database(tokens: &Tokens<'_>) -> Option<String> {
+    let is_any = |at: usize, words: &str| words.split(' ').any(|it| tokens.is_keyword(at, it));
+    let end = (0..tokens.len()).find(|at| is_any(*at, "WHERE LIKE")).unwrap_or(tokens.len());
+    let mut sources = (1..end).filter(|at| is_any(*at, "FROM IN"));
+    let at = if !is_any(0, "SHOW") {
+        return None;
+    } else if is_any(1, "CREATE") && is_any(2, "DATABASE SCHEMA") {
+        if is_any(3, "IF") { 6 } else { 3 }
+    } else {
+        let first = sources.next()?;
+        match is_any(first - 1, "TABLES TRIGGERS EVENTS STATUS") {
+            true => first + 1,
+            // The first name is a table's.
+            false => sources.next()? + 1,
+        }
+    };
+    tokens.identifier(at).map(Into::into)
 }
 
 impl NamedTables {
@@ -46,7 +73,9 @@ impl NamedTables {
                 }
                 _ => None,
             });
+        let show = pieces.is_word(0, "SHOW").then(|| Lexer::tokenize(sql, view.sql_mode).ok());
         Some(Self {
+            shown_database: show.flatten().and_then(|it| shown_database(&it)),
             strings: strings.map(str::to_owned).collect(),
             tables,
             qualifiers: qualified.filter_map(|at| Some(pieces.identifier(at)?.into())).collect(),

@@ -163,7 +163,9 @@ impl Imports {
         passing.peek()?;
         let names = NamedTables::of(sql, &session.view)?;
         let NamedTables { tables, qualifiers, strings, is_definition, .. } = &names;
-        if *is_definition || tables.iter().any(session.is_temporary) {
+        let shows_other =
+            names.shown_database.as_ref().is_some_and(|it| self.of_database(it).is_none());
+        if *is_definition || shows_other || tables.iter().any(session.is_temporary) {
             return None;
         }
         // Other names are those of system tables, which the source has too, or of CTEs.

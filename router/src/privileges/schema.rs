@@ -271,6 +271,9 @@ impl PrivilegeCollector<'_> {
             }
             Some(_) | None => {}
         }
+        if let Some(database) = crate::named_tables::shown_database(tokens) {
+            return self.any(&database);
+        }
         let names = (1..tokens.len()).filter_map(|index| tokens.identifier(index));
         let databases: Vec<String> = names
             .filter(|name| {

@@ -155,4 +155,46 @@ mod slow {
         import.json("verify 1").await?;
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_client_gets_no_privilege_of_the_imports_account() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let old = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE DATABASE hidden",
+            "CREATE DATABASE ledger",
+            "CREATE TABLE ledger.on_source (id INT PRIMARY KEY)",
+            "GRANT SELECT ON *.* TO migrator",
+        ];
+        source.run(&old).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        let mut root = cluster.connect().await?;
+        let setup = [
+            "CREATE DATABASE ledger",
+            "CREATE TABLE ledger.in_cluster (id INT PRIMARY KEY)",
+            "CREATE USER dev IDENTIFIED BY 'long enough 1'",
+            "GRANT SELECT, CREATE VIEW ON shop.* TO dev",
+            "USE shop",
+        ];
+        sql::run(&mut root, &setup).await?;
+        assert_eq!(sql::rows(&mut root, "SHOW TABLES FROM ledger").await?, [["in_cluster"]]);
+        assert_eq!(sql::error_of(&mut root, "SHOW TABLES IN hidden").await?, 1049);
+
+        let login = mysql_async::OptsBuilder::from_opts(root.opts().clone());
+        let login = login.user(Some("dev")).pass(Some("long enough 1")).db_name(Some("shop"));
+        let mut dev = mysql_async::Conn::new(login).await?;
+        for (statement, error) in [
+            ("SHOW FULL TABLES FROM hidden", 1044),
+            ("SHOW TRIGGERS IN hidden", 1044),
+            ("SHOW TABLE STATUS FROM hidden", 1044),
+            ("SHOW CREATE DATABASE IF NOT EXISTS hidden", 1044),
+            ("CREATE VIEW v AS SELECT id FROM t", 1235),
+        ] {
+            assert_eq!(sql::error_of(&mut dev, statement).await?, error, "{statement}");
+        }
+        sql::run(&mut dev, &["CREATE SQL SECURITY INVOKER VIEW v AS SELECT id FROM t"]).await?;
+        assert_eq!(sql::rows(&mut dev, "SHOW TABLES FROM shop").await?, [["t"], ["v"]]);
+        Ok(())
+    }
 }
