@@ -110,3 +110,29 @@ async fn an_event_waits_for_its_shard() -> Result<()> {
     sql::run(&mut first, &["SET GLOBAL read_only = OFF"]).await?;
     has_run("s1").await.map(drop)
 }
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_event_keeps_the_collation_that_its_database_had() -> Result<()> {
+        let cluster =
+            Cluster::start(ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() })
+                .await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE TABLE d.r (id INT PRIMARY KEY, name VARCHAR(64))",
+            "CREATE EVENT d.e ON SCHEDULE EVERY 1 SECOND DO BEGIN DECLARE x VARCHAR(5) DEFAULT 'a'; \
+             INSERT IGNORE INTO d.r SELECT 2, COLLATION(x) FROM d.r WHERE id = 1; END",
+            "ALTER DATABASE d COLLATE utf8mb4_bin",
+            "INSERT INTO d.r VALUES (1, 'altered')",
+        ];
+        let mut client = cluster.connect(0).await?;
+        sql::run(&mut client, &setup).await?;
+
+        until(&cluster, 0, "SELECT COUNT(*) = 2 FROM d.r").await?;
+        let found = sql::value(&mut client, "SELECT name FROM d.r WHERE id = 2").await?;
+        assert_eq!(found, "utf8mb4_general_ci");
+        Ok(())
+    }
+}

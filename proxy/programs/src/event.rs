@@ -20,6 +20,7 @@ use shardline_router::{
     lexer::{Lexer, SqlMode},
     plan::TableName,
 };
+use shardline_syntax::trigger::with_database_collation;
 use std::sync::Arc;
 
 /// Maximum number of events in a cluster.
@@ -102,6 +103,34 @@ pub async fn run<H: Host>(
         }
     }
     Err(SqlError::blocked_by("concurrent changes to the event").into())
+}
+
+/// Writes a database's collation into the events that inherit it, so that they keep it when it changes.
+///
+/// # Errors
+/// The host's.
+pub async fn keep_inherited_collation<H: Host>(
+    host: &mut H,
+    database: &str,
+    is_mariadb: bool,
+) -> Result<(), H::Failure> {
+    for _ in 0..ATTEMPTS {
+        let (catalog, mut is_done) = (host.catalog(), true);
+        let Some(collation) = catalog.databases.get(database).map(|it| &it.collation) else {
+            return Ok(());
+        };
+        for (event, version) in catalog.events().into_iter().filter(|it| it.0.database == database)
+        {
+            let body = with_database_collation(&event.body, &event.sql_mode, collation, is_mariadb);
+            if body != event.body {
+                is_done &= host.propose(Event { body, ..event }.put(Some(version))).await?;
+            }
+        }
+        if is_done {
+            return Ok(());
+        }
+    }
+    Err(SqlError::blocked_by("concurrent changes to the database's events").into())
 }
 
 fn error(number: u16, text: &str) -> SqlError {

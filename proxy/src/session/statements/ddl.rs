@@ -204,8 +204,9 @@ impl Session {
                     self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
                 }
             }
-            DdlKind::AlterDatabase { .. } => {
+            DdlKind::AlterDatabase { name } => {
                 affected_rows = 1;
+                Box::pin(super::event::keep_collation(self, name, &ddl.sql)).await?;
                 self.change_schema(ddl, deadline).await?;
             }
             DdlKind::CreateTable { .. }

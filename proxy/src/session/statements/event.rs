@@ -11,6 +11,7 @@ use shardline_meta_client::{ProposeError, RejectionKind, pause::Activity};
 use shardline_model::{catalog::Catalog, change::Change, privileges::Privileges};
 use shardline_programs::event::{self, Answer, Context, Host};
 use shardline_results::{answer::Protocol, diagnostics::Level};
+use shardline_router::lexer::Lexer;
 use std::{sync::Arc, time::SystemTime};
 
 /// Runs an event statement and responds to the client.
@@ -55,6 +56,23 @@ pub(super) async fn run(
     }
     session.exec.values.row_count = 0;
     session.answer_ok_at(position)
+}
+
+/// Precedes an `ALTER DATABASE`, which must not change how existing events compare strings.
+pub(super) async fn keep_collation(
+    session: &mut Session,
+    database: &str,
+    alter: &[u8],
+) -> Result<(), Failure> {
+    let mode = session.exec.mode;
+    let sets_collation = Lexer::tokenize(alter, mode).is_ok_and(|tokens| {
+        let words = ["CHAR", "CHARACTER", "CHARSET", "COLLATE"];
+        (0..tokens.len()).any(|at| words.iter().any(|it| tokens.is_keyword(at, it)))
+    });
+    if !sets_collation {
+        return Ok(());
+    }
+    event::keep_inherited_collation(&mut EventHost(session), database, mode.is_mariadb()).await
 }
 
 /// Runs `SET GLOBAL event_scheduler`.
