@@ -61,7 +61,10 @@ fn rename(
     mode: SqlMode,
     copy: &TableName,
 ) -> Vec<(Span, String)> {
-    let qualifier = format!("{}.", quote_identifier(&copy.table));
+    // After a quoted qualifier, a server takes a name such as `2fa` for a number.
+    let is_plain = copy.table.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_');
+    let qualifier =
+        format!(" {}.", if is_plain { copy.table.clone() } else { quote_identifier(&copy.table) });
     let qualifiers = statement.own_qualifiers(sql, mode).into_iter();
     let mut edits = Vec::from_iter(qualifiers.map(|span| (span, qualifier.clone())));
     edits.push((statement.name().span.clone(), full_name(copy)));
@@ -118,12 +121,12 @@ mod tests {
                 None
             ),
             expected(
-                "ALTER TABLE `d`.`c` ADD b INT AS (`c`.a + `c`.a + y.t.a), ADD CHECK (`c`.a > u.a)"
+                "ALTER TABLE `d`.`c` ADD b INT AS ( c.a +  c.a + y.t.a), ADD CHECK ( c.a > u.a)"
             )
         );
         assert_eq!(
             check("CREATE INDEX i ON t.t ((t.a + 1))", None),
-            expected("CREATE INDEX i ON `d`.`c` ((`c`.a + 1))")
+            expected("CREATE INDEX i ON `d`.`c` (( c.a + 1))")
         );
         let others = "(a INT DEFAULT NEXTVAL(t.s) REFERENCES t.p (a), b INT DEFAULT (NEXT VALUE FOR t.s + t.f()))";
         assert_eq!(

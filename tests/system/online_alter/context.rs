@@ -114,6 +114,14 @@ mod slow {
             assert_eq!(pair.compare("", &format!("ADD {added}, MODIFY w BIGINT")).await?, None);
             assert_eq!(sql::value(&mut pair.proxy, "SELECT v FROM t").await?, "2");
         }
+        let others = [
+            "CREATE TABLE u (id INT PRIMARY KEY, 2fa INT, v INT, CHECK (d.u.id > 0)) PARTITION BY HASH (u.id)",
+            "ALTER TABLE u ADD CHECK (u.2fa > 0)",
+            "ALTER TABLE u ALTER v SET DEFAULT (u.id + 1)",
+            "INSERT INTO u (id, 2fa) VALUES (1, 1)",
+        ];
+        sql::run(&mut pair.proxy, &others).await?;
+        assert_eq!(sql::value(&mut pair.proxy, "SELECT v FROM u").await?, "2");
         Ok(())
     }
 }
