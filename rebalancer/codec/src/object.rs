@@ -123,6 +123,11 @@ impl DefinitionEntry {
         });
     }
 
+    /// Gives an event `ON COMPLETION PRESERVE`.
+    pub fn set_preserved(&mut self) {
+        self.edit(|text| text.replacen(" COMPLETION NOT PRESERVE ", " COMPLETION PRESERVE ", 1));
+    }
+
     /// Makes the statement replace an existing object.
     pub fn set_or_replace(&mut self) {
         self.replace("CREATE OR REPLACE", |_, tokens| {

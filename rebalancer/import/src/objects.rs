@@ -36,6 +36,10 @@ impl ObjectKind {
         ["sequence", "function", "procedure", "view", "trigger", "event"][self as usize]
     }
 
+    pub(crate) fn is_routine(self) -> bool {
+        matches!(self, Self::Function | Self::Procedure)
+    }
+
     /// The kind with this [`Self::word`].
     pub(crate) fn named(word: &str) -> Option<Self> {
         KINDS.into_iter().find(|it| it.word() == word)
@@ -155,11 +159,11 @@ impl Server {
         }
     }
 
-    /// Whether one statement can replace an object, so that no reader misses it.
+    /// Whether one statement can replace an object, so that no reader misses it, and a routine keeps
+    /// the privileges on it.
     fn replaces(&self, kind: ObjectKind) -> bool {
-        let is_routine = matches!(kind, ObjectKind::Function | ObjectKind::Procedure);
-        self.side == Side::Cluster
-            && (kind == ObjectKind::View || (is_routine && self.family() == Family::Mariadb))
+        (kind == ObjectKind::View && self.side == Side::Cluster)
+            || (kind.is_routine() && self.family() == Family::Mariadb)
     }
 
     /// Creates an object, or replaces it if it [can](Self::replaces). Returns false if its definer had to be replaced by the session's account.

@@ -67,6 +67,7 @@ pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
 /// Enables the serving side's events, and ends `read_only` if that side is the source.
 pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
     let (switch, serving) = (&mut tracker.job.switch, tracker.job.origin);
+    let mut missing = Vec::new();
     let ends_read_only = switch.made_read_only && serving == Side::Source;
     if ends_read_only || !switch.paused_events.is_empty() {
         let mut server = sides.writer(serving).open().await?;
@@ -76,11 +77,20 @@ pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
         }
         for event in &switch.paused_events {
             match server.set_event(event, "ENABLE").await {
-                Err(error) if error.code() == Some(NO_SUCH_EVENT) => {}
+                Err(error) if error.code() == Some(NO_SUCH_EVENT) => {
+                    missing.push(event.to_string())
+                }
                 enabled => enabled?,
             }
         }
         switch.paused_events.clear();
+    }
+    let job = &mut tracker.job;
+    missing.retain(|name| job.left_out.iter().any(|it| it.kind == "event" && it.name == *name));
+    for name in missing {
+        job.note(format!(
+            "Event {name} is left out, so it runs on neither side. After a rollback, run ALTER EVENT .. ENABLE."
+        ));
     }
     tracker.save().await
 }

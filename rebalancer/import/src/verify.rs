@@ -63,7 +63,7 @@ impl Server {
     pub(crate) async fn visible_schema(&mut self, name: &Name) -> Result<Option<TableSchema>> {
         let Some(shown) = self.create_table(name).await? else { return Ok(None) };
         let mut schema = self.schema(name).await?;
-        schema.create = self.with_own_keys(&schema.create, &shown);
+        schema.create = shardline_ddl::row_id::hide(&self.with_own_keys(&schema.create, &shown));
         schema.columns.retain(|column| column.name != shardline_model::details::ROW_ID);
         Ok(Some(schema))
     }

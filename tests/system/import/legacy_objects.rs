@@ -299,16 +299,76 @@ mod slow {
         let alter = advice.with_context(|| report.clone())?.0;
         import.ends_with(0, &format!("start {arguments} --yes")).await?;
         import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
-        import.ends_with(0, "finish 1 --yes").await?;
 
         let mut client = cluster.connect().await?;
         sql::run(&mut client, &[alter, "UPDATE shop.t SET a = a + 100"]).await?;
+        import.ends_with(0, "verify 1").await?;
+        import.ends_with(0, "finish 1 --yes").await?;
         ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
         ends_with(&cluster, 0, &["rebalance", "start", "--all", "--until", "finished", "--yes"])
             .await?;
 
         let rows = sql::rows(&mut client, "SELECT * FROM shop.t ORDER BY a").await?;
         assert_eq!(rows, Vec::from_iter((1..=6).map(|it| [it + 100, it].map(|it| it.to_string()))));
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_event_that_is_past_its_time_is_kept_on_both_sides() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE USER owner ACCOUNT LOCK",
+            "SET timestamp = 1600000000",
+            "CREATE DEFINER = owner EVENT shop.once ON SCHEDULE AT '2021-01-01' DISABLE DO DO 1",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let other =
+            "CREATE EVENT shop.other ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1";
+        sql::run(&mut cluster.connect().await?, &[other]).await?;
+        let names = "SELECT event_name FROM information_schema.events WHERE event_schema = 'shop' ORDER BY 1";
+        assert_eq!(sql::rows(&mut cluster.connect().await?, names).await?, [["once"], ["other"]]);
+
+        let status = import.ends_with(0, "rollback 1 --yes").await?;
+        ensure!(status.contains("shop.once is past its time"), "{status}");
+        let found = sql::rows(&mut source.server.connect().await?, names).await?;
+        assert_eq!(found, [["once"], ["other"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_rollback_keeps_the_privileges_on_a_replaced_routine() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop",
+            "CREATE USER app ACCOUNT LOCK",
+            "CREATE DEFINER = app PROCEDURE shop.replaced() DO 1",
+            "CREATE DEFINER = app PROCEDURE shop.dropped() DO 1",
+            "GRANT EXECUTE ON PROCEDURE shop.replaced TO app",
+            "GRANT EXECUTE ON PROCEDURE shop.dropped TO app",
+            "SET sql_mode = ORACLE",
+            "CREATE DEFINER = app EVENT shop.ora ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --force --yes").await?;
+        let changes = [
+            "CREATE OR REPLACE PROCEDURE shop.replaced() DO 2",
+            "DROP PROCEDURE shop.dropped",
+            "CREATE PROCEDURE shop.dropped() DO 2",
+        ];
+        sql::run(&mut cluster.connect().await?, &changes).await?;
+
+        let status = import.ends_with(0, "rollback 1 --yes").await?;
+        ensure!(status.contains("shop.ora is left out, so it runs on neither side"), "{status}");
+        let mut old = source.server.connect().await?;
+        let granted = "SELECT routine_name FROM mysql.procs_priv WHERE user = 'app'";
+        assert_eq!(sql::rows(&mut old, granted).await?, [["replaced"]]);
+        let bodies = "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = 'shop'";
+        assert_eq!(sql::rows(&mut old, bodies).await?, [["DO 2"], ["DO 2"]]);
         Ok(())
     }
 }

@@ -222,9 +222,7 @@ async fn create_event(
         Some((event, _)) if event.next_unix_s.is_some() => CreatedEvent::ToEnable(Box::new(event)),
         Some(_) => CreatedEvent::Past,
         None => {
-            disabled.edit(|text| {
-                text.replacen(" COMPLETION NOT PRESERVE ", " COMPLETION PRESERVE ", 1)
-            });
+            disabled.set_preserved();
             objects::create_one(session, &disabled)
                 .await?
                 .map_or(CreatedEvent::Past, CreatedEvent::Rejected)

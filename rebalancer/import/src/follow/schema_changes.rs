@@ -59,6 +59,13 @@ impl Link {
             }
             Effect::EventStatus(name) => self.disable_kept_event(&name).await?,
             Effect::Objects(kind, names) => {
+                // A later routine of this name must not inherit the privileges on this one.
+                let drops = query.is_some_and(|it| it.starts_with("DROP"));
+                if drops && kind.is_routine() && self.target.side == Side::Source {
+                    for name in &names {
+                        self.target.drop_object(kind, name).await?;
+                    }
+                }
                 checkpoint.stale.extend(names.into_iter().map(|name| (kind, name)));
                 let was_stale = std::mem::replace(&mut checkpoint.has_stale_list, true);
                 tracker.save().await?;

@@ -76,6 +76,12 @@ pub(crate) async fn sync(
         let is_it = |(object, _): &Replacement| object.kind == *kind && object.name == *name;
         if !(pair.target.replaces(*kind) && objects.iter().any(is_it)) {
             pair.target.drop_object(*kind, name).await?;
+            if kind.is_routine() && pair.target.side == Side::Source && objects.iter().any(is_it) {
+                job.note(format!(
+                    "On the old server, {} {name} was created again; repeat any GRANT on it alone.",
+                    kind.word()
+                ));
+            }
         }
     }
     for (Object { kind, name, .. }, reason) in pair.create_all(objects, job).await? {
@@ -142,7 +148,7 @@ impl Pair<'_> {
         loop {
             let (before, mut rejected) = (objects.len(), Vec::new());
             for it in objects {
-                match self.create(&it).await {
+                match self.create(&it, job).await {
                     Ok(true) => {}
                     Ok(false) => job.note(definer_note(it.0.kind, &it.0.name)),
                     Err(error) if error.is_rejection() => rejected.push((it, error.to_string())),
@@ -156,7 +162,7 @@ impl Pair<'_> {
         }
     }
 
-    async fn create(&mut self, (object, state): &Replacement) -> Result<bool> {
+    async fn create(&mut self, (object, state): &Replacement, job: &mut Job) -> Result<bool> {
         if object.kind == ObjectKind::Sequence {
             self.target.free_table_name(&object.name).await?;
         }
@@ -164,7 +170,26 @@ impl Pair<'_> {
         if let Some(state) = state {
             sequences::set_state(self.target, &object.name, state).await?;
         }
+        if object.kind == ObjectKind::Event {
+            self.preserve_if_past(object, job).await?;
+        }
         Ok(has_definer)
+    }
+
+    /// `CREATE EVENT` discards an event whose time has passed, unless it is preserved on completion.
+    async fn preserve_if_past(&mut self, event: &Object, job: &mut Job) -> Result<()> {
+        let present = self.target.objects(&event.name.0, ObjectKind::Event).await?;
+        if present.iter().any(|it| it.0 == event.name) {
+            return Ok(());
+        }
+        let mut preserved = event.clone();
+        preserved.definition.set_preserved();
+        self.target.create_object(&preserved, self.dialect).await?;
+        job.note(format!(
+            "Event {} is past its time, so its copy is disabled and preserved.",
+            event.name
+        ));
+        Ok(())
     }
 }
 
