@@ -61,7 +61,9 @@ pub(crate) fn tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
 pub(crate) fn program_tables(pieces: &Pieces<'_>) -> Vec<Range<usize>> {
     let starts = |index: usize| !pieces.is_any_word(index.wrapping_sub(1), &["KEY", "FOR", "ON"]);
     let options = ["LOW_PRIORITY", "DELAYED", "HIGH_PRIORITY", "IGNORE", "INTO"];
-    let inserts = (0..pieces.len()).filter(|at| pieces.is_any_word(*at, &["INSERT", "REPLACE"]));
+    let inserts = (0..pieces.len()).filter(|at| {
+        pieces.is_any_word(*at, &["INSERT", "REPLACE"]) && !pieces.is_word(at.wrapping_sub(1), "OR")
+    });
     let targets = inserts.filter_map(|at| {
         name_at(pieces, (at + 1..pieces.len()).find(|at| !pieces.is_any_word(*at, &options))?)
     });

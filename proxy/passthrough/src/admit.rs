@@ -9,7 +9,6 @@ use shardline_model::{
     import::{ImportRoute, Side},
 };
 use shardline_router::{
-    definer::Clauses,
     lexer::Lexer,
     named_tables::NamedTables,
     plan::{
@@ -270,8 +269,8 @@ impl Imports {
             }
             (.., SchemaStatement::ChangeProgram) if !request.is_super => {
                 let reason = format!(
-                    "while import {} passes statements through, changing a stored program, or a view \
-                     without SQL SECURITY INVOKER, needs the SUPER privilege",
+                    "while import {} passes statements through, changing a stored program or a view \
+                     needs the SUPER privilege",
                     route.id
                 );
                 return Err(refused(reason, "run the statement on the old server"));
@@ -304,11 +303,6 @@ fn may_run_program(Request { template, input, session, .. }: Request<'_>) -> boo
         || calls.iter().any(|(database, name)| input.catalog.function(database, name).is_some())
 }
 
-fn runs_as_definer(request: Request<'_>) -> bool {
-    let clauses = Clauses::of(request.input.sql, request.session.view.sql_mode);
-    clauses.or_default("").runs_as().is_some()
-}
-
 fn has_word(request: Request<'_>, word: &str) -> bool {
     let tokens = Lexer::tokenize(request.input.sql, request.session.view.sql_mode);
     tokens.is_ok_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, word)))
@@ -321,9 +315,7 @@ fn schema_statement(plan: &Plan, request: Request<'_>) -> Option<SchemaStatement
         Plan::Ddl(ddl) => match ddl.kind {
             DdlKind::Reshard { .. } => None,
             DdlKind::CreateGlobalIndex { .. } if has_word(request, "GLOBAL") => None,
-            DdlKind::CreateView { .. } if runs_as_definer(request) => {
-                Some(SchemaStatement::ChangeProgram)
-            }
+            DdlKind::CreateView { .. } => Some(SchemaStatement::ChangeProgram),
             _ => Some(SchemaStatement::Change),
         },
         Plan::Session(statement) => match statement {

@@ -190,11 +190,47 @@ mod slow {
             ("SHOW TABLE STATUS FROM hidden", 1044),
             ("SHOW CREATE DATABASE IF NOT EXISTS hidden", 1044),
             ("CREATE VIEW v AS SELECT id FROM t", 1235),
+            ("CREATE SQL SECURITY INVOKER VIEW v AS SELECT CURRENT_USER()", 1235),
         ] {
             assert_eq!(sql::error_of(&mut dev, statement).await?, error, "{statement}");
         }
-        sql::run(&mut dev, &["CREATE SQL SECURITY INVOKER VIEW v AS SELECT id FROM t"]).await?;
-        assert_eq!(sql::rows(&mut dev, "SHOW TABLES FROM shop").await?, [["t"], ["v"]]);
+        assert_eq!(sql::rows(&mut dev, "SHOW TABLES FROM shop").await?, [["t"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_imported_account_sees_and_calls_what_it_did() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let old = [
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.secret (id INT PRIMARY KEY)",
+            "CREATE USER dev IDENTIFIED BY 'a'",
+            "CREATE USER owner ACCOUNT LOCK",
+            "GRANT SELECT, TRIGGER ON shop.t TO dev",
+            "CREATE DEFINER = owner TRIGGER shop.own BEFORE INSERT ON shop.t FOR EACH ROW DO 1",
+            "CREATE DEFINER = owner TRIGGER shop.other BEFORE INSERT ON shop.secret FOR EACH ROW DO 1",
+            "CREATE USER caller IDENTIFIED BY 'a'",
+            "GRANT EXECUTE ON shop.* TO caller",
+            "CREATE DEFINER = owner FUNCTION shop.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER RETURN 1",
+        ];
+        source.run(&old).await?;
+        import
+            .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+            .await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        let root = cluster.connect().await?;
+        let login = |user| {
+            let login = mysql_async::OptsBuilder::from_opts(root.opts().clone());
+            mysql_async::Conn::new(login.user(Some(user)).pass(Some("a")).db_name(Some("shop")))
+        };
+        assert_eq!(sql::value(&mut login("caller").await?, "SELECT f()").await?, "1");
+        let mut dev = login("dev").await?;
+        for (show, name) in [("SHOW TRIGGERS", "own"), ("SHOW TABLE STATUS", "t")] {
+            let rows = sql::rows(&mut dev, show).await?;
+            assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[0])), [name], "{show}");
+        }
         Ok(())
     }
 }

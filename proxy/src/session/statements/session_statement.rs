@@ -140,11 +140,7 @@ impl Session {
             SessionStatement::ShowTableStatus { database } => {
                 let database = database.as_deref();
                 return Box::pin(table_status::show_table_status(
-                    &mut self.exec,
-                    sql,
-                    database,
-                    protocol,
-                    position,
+                    self, sql, database, protocol, position,
                 ))
                 .await;
             }

@@ -14,13 +14,16 @@ use bytes::Bytes;
 use shardline_accounts::visibility::{sees_column, sees_table};
 use shardline_model::definer::Definer;
 use shardline_model::reserved_names::is_index_table;
-use shardline_model::{account::AccountName, catalog, details::ROW_ID};
+use shardline_model::{account::AccountName, catalog, details::ROW_ID, privileges::Privileges};
 use shardline_router::lexer::Lexer;
 use shardline_router::plan::{ShowTarget, TableName};
 use shardline_wire::column::ColumnDefinition;
 use std::collections::BTreeSet;
 
 type Row = Vec<Option<Vec<u8>>>;
+
+/// The column of `SHOW TRIGGERS` with the name of the table.
+const TRIGGER_TABLE: usize = 2;
 
 impl Session {
     pub(super) async fn show_definitions(
@@ -58,19 +61,28 @@ impl Session {
         self.exec.answer_table(&table, protocol, position)
     }
 
-    /// Removes the tables and columns on which the account has no privilege.
+    /// Removes the tables, triggers and columns on which the account has no privilege.
     fn hide_unprivileged(&self, shown: &ShowTarget, sql: &[u8], table: &mut Table) {
         let catalog = self.exec.catalog();
         let rights = self.privileges(&catalog);
         let name =
             |row: &Row| String::from_utf8_lossy(row[0].as_deref().unwrap_or_default()).into_owned();
         match (shown, Lexer::tokenize(sql, self.exec.mode)) {
-            (ShowTarget::Tables, Ok(tokens)) if !rights.is_all() => {
+            (ShowTarget::Tables | ShowTarget::Triggers, Ok(tokens)) if !rights.is_all() => {
                 let from = (2..5)
                     .find(|at| tokens.is_keyword(*at, "FROM") || tokens.is_keyword(*at, "IN"));
                 let named = from.and_then(|at| tokens.identifier(at + 1));
                 let database = named.as_deref().or(self.exec.state.database()).unwrap_or_default();
-                table.rows.retain(|row| sees_table(&rights, database, &name(row)));
+                if matches!(shown, ShowTarget::Tables) {
+                    table.rows.retain(|row| sees_table(&rights, database, &name(row)));
+                } else if !tokens.is_keyword(1, "CREATE") {
+                    table.rows.retain(|row| {
+                        let of = String::from_utf8_lossy(
+                            row[TRIGGER_TABLE].as_deref().unwrap_or_default(),
+                        );
+                        rights.on(database, Some(&of)).contains(Privileges::TRIGGER)
+                    });
+                }
             }
             (ShowTarget::Columns(of), _) if !self.exec.temporary.has(of) => {
                 table.rows.retain(|row| sees_column(&rights, &of.database, &of.table, &name(row)));

@@ -4,10 +4,12 @@ use super::show_schema::is_of_index;
 use crate::{
     error::failure::Failure,
     execute::{
-        Executor, Position,
+        Position,
         answer::{Protocol, Table},
     },
+    session::Session,
 };
+use shardline_accounts::visibility::sees_table;
 use shardline_backend::TextResult;
 use shardline_model::{
     catalog::{Catalog, TableKind},
@@ -24,20 +26,25 @@ type Row = Vec<Option<Vec<u8>>>;
 
 /// Sends the client's statement to all shards and responds with the merged result.
 pub(super) async fn show_table_status(
-    exec: &mut Executor,
+    session: &mut Session,
     sql: &[u8],
     database: Option<&str>,
     protocol: Protocol,
     position: Position,
 ) -> Result<(), Failure> {
-    let catalog = exec.catalog();
+    let catalog = session.exec.catalog();
+    let (rights, exec) = (session.privileges(&catalog), &mut session.exec);
     let database = database.or(exec.state.database()).unwrap_or_default().to_owned();
     let mut merged = MergedTableStatus::default();
     for shard in counted_shards(&catalog) {
         let result = exec.query_shard_bytes(shard, sql).await?;
         merged.add(result, &|name| counts(&catalog, &database, name, shard));
     }
-    let table = merged.table();
+    let mut table = merged.table();
+    table.rows.retain(|row| {
+        let name = String::from_utf8_lossy(row[0].as_deref().unwrap_or_default());
+        sees_table(&rights, &database, &name)
+    });
     exec.answer_table(&table, protocol, position)
 }
 
