@@ -25,7 +25,7 @@ pub(crate) fn effect_on(query: &Query, database: &str, table: &str) -> Option<Ef
     if subject == Subject::Rows {
         return mentioned.contains(&(database, table)).then_some(Effect::Rows);
     }
-    if let Subject::Database { dropped } = subject {
+    if let Subject::Database { dropped, .. } = subject {
         return (dropped?.to_lowercase() == database).then_some(Effect::Definition);
     }
 

@@ -133,6 +133,20 @@ mod slow {
         until(&cluster, 0, "SELECT COUNT(*) = 2 FROM d.r").await?;
         let found = sql::value(&mut client, "SELECT name FROM d.r WHERE id = 2").await?;
         assert_eq!(found, "utf8mb4_general_ci");
+
+        let moved = [
+            "CREATE DATABASE other COLLATE latin1_bin",
+            "CREATE EVENT other.f ON SCHEDULE EVERY 1 SECOND DO BEGIN DECLARE x VARCHAR(5) DEFAULT 'a'; \
+             INSERT IGNORE INTO d.r SELECT 4, COLLATION(x) FROM d.r WHERE id = 3; END",
+            "ALTER EVENT other.f RENAME TO d.f",
+            "INSERT INTO d.r VALUES (3, 'renamed')",
+        ];
+        sql::run(&mut client, &moved).await?;
+        until(&cluster, 0, "SELECT COUNT(*) = 4 FROM d.r").await?;
+        assert_eq!(
+            sql::value(&mut client, "SELECT name FROM d.r WHERE id = 4").await?,
+            "latin1_bin"
+        );
         Ok(())
     }
 }

@@ -254,6 +254,14 @@ impl<H: Host> Run<'_, H> {
         if name.database == old.database && name.table.to_lowercase() == old.name.to_lowercase() {
             return Err(error(1551, "Same old and new event name").into());
         }
+        let catalog = self.host.catalog();
+        let [from, to] = [&old.database, &name.database].map(|it| catalog.databases.get(it));
+        if let Some((from, _)) = from.zip(to).filter(|(from, to)| from.collation != to.collation) {
+            let is_mariadb = self.context.mode.is_mariadb();
+            event.body =
+                with_database_collation(&event.body, &event.sql_mode, &from.collation, is_mariadb);
+        }
+        drop(catalog);
         (event.database, event.name) = (name.database.clone(), name.table.clone());
         if !self.host.propose(event.put(None)).await? {
             return Err(exists(name).into());

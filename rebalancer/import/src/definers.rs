@@ -93,12 +93,31 @@ pub(crate) fn for_cluster(object: &mut Object, source: &Server, catalog: &Catalo
     }
 }
 
-/// Gives a trigger or an event the definer that it had on the old server.
-pub(crate) fn restore_recorded(object: &mut Object, job: &Job) {
-    let is_recorded = matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event);
-    let recorded = job.switch.definers.iter().find(|(name, _)| *name == object.name);
-    if let Some((_, clause)) = recorded.filter(|_| is_recorded) {
-        object.definition.set_definer(clause);
+/// The user name of an object's definer, or of the account that its definer substitutes.
+pub(crate) fn user_of(object: &Object, server: &Server) -> Option<String> {
+    let name = definer_of(object, server)?;
+    Some(name.as_account().substituted().map_or(name.user.clone(), |it| it.user.to_owned()))
+}
+
+/// Gives a trigger or an event of the cluster the definer that it had on the old server, unless a
+/// client has given it another user's since.
+pub(crate) fn restore_recorded(object: &mut Object, cluster: &Server, job: &Job) {
+    if !matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event) {
+        return;
+    }
+    let user = user_of(object, cluster);
+    let recorded = job.switch.definers.iter().filter(|(name, _)| *name == object.name);
+    let mut restored = recorded.map(|(_, clause)| {
+        let mut restored = object.clone();
+        restored.definition.set_definer(clause);
+        restored
+    });
+    let has_user = |it: &Object| {
+        let recorded = user_of(it, cluster);
+        user.is_none() || recorded.is_none() || recorded == user
+    };
+    if let Some(restored) = restored.find(has_user) {
+        *object = restored;
     }
 }
 

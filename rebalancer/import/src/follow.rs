@@ -7,6 +7,7 @@
 mod batch;
 pub(crate) mod cascades;
 mod direct_writes;
+mod events;
 mod orphans;
 mod reader;
 mod recopy;

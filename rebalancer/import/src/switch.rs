@@ -116,7 +116,7 @@ impl Link {
             for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
                 let trigger = self.origin.listed_object(ObjectKind::Trigger, &name).await?;
                 let Some(mut trigger) = trigger else { continue };
-                definers::restore_recorded(&mut trigger, &tracker.job);
+                definers::restore_recorded(&mut trigger, &self.origin, &tracker.job);
                 triggers.push(trigger);
             }
         }

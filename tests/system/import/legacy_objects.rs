@@ -8,6 +8,8 @@ mod slow {
         UpCluster,
         import::{ImportCommand, Source, compare},
         sql,
+        timing::HANG,
+        wait,
     };
 
     #[tokio::test(flavor = "multi_thread")]
@@ -356,7 +358,7 @@ mod slow {
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
         import.ends_with(0, "cutover 1 --old-server unchanged --force --yes").await?;
         let changes = [
-            "CREATE OR REPLACE PROCEDURE shop.replaced() DO 2",
+            "CREATE OR REPLACE PROCEDURE shop.Replaced() DO 2",
             "DROP PROCEDURE shop.dropped",
             "CREATE PROCEDURE shop.dropped() DO 2",
         ];
@@ -369,6 +371,66 @@ mod slow {
         assert_eq!(sql::rows(&mut old, granted).await?, [["replaced"]]);
         let bodies = "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = 'shop'";
         assert_eq!(sql::rows(&mut old, bodies).await?, [["DO 2"], ["DO 2"]]);
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_new_definer_and_an_earlier_collation_reach_the_other_side() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let event = |name: &str| {
+            format!(
+                "CREATE DEFINER = high EVENT shop.{name} ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' \
+                 DO BEGIN DECLARE s VARCHAR(9); END"
+            )
+        };
+        let trigger = |definer: &str| {
+            format!(
+                "CREATE OR REPLACE DEFINER = {definer} TRIGGER shop.g BEFORE INSERT ON shop.t FOR EACH ROW DO 1"
+            )
+        };
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop COLLATE latin1_swedish_ci",
+            "CREATE USER high IDENTIFIED BY 'a', low IDENTIFIED BY 'a'",
+            "GRANT ALL ON shop.* TO high, low",
+            "GRANT SET USER ON *.* TO migrator",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            &event("a"),
+            &event("b"),
+            &event("c"),
+            &trigger("high"),
+        ];
+        source.run(&setup).await?;
+        import
+            .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+            .await?;
+        source.run(&["ALTER DEFINER = low EVENT shop.a ENABLE"]).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let definers = "SELECT SUBSTRING_INDEX(definer, '@', 1) FROM information_schema.events \
+                        WHERE event_schema = 'shop' ORDER BY event_name";
+        let mut client = cluster.connect().await?;
+        assert_eq!(sql::rows(&mut client, definers).await?.concat(), ["low", "high", "high"]);
+
+        sql::run(&mut client, &["ALTER DEFINER = low EVENT shop.b ENABLE", &trigger("low")])
+            .await?;
+        import.ends_with(0, "verify 1").await?;
+        let mut old = source.server.connect().await?;
+        wait::until("the old server has the definer", HANG, async || {
+            let found = sql::rows(&mut source.server.connect().await?, definers).await?.concat();
+            ensure!(found == ["low", "low", "high"], "{found:?}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut client, &["ALTER DATABASE shop COLLATE utf8mb4_bin"]).await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+
+        assert_eq!(sql::rows(&mut old, definers).await?.concat(), ["low", "low", "high"]);
+        let of_trigger =
+            "SELECT definer FROM information_schema.triggers WHERE trigger_schema = 'shop'";
+        assert_eq!(sql::value(&mut old, of_trigger).await?, "low@%");
+        let pinned = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED' \
+                      AND event_definition LIKE '%latin1_swedish_ci%'";
+        assert_eq!(sql::value(&mut old, pinned).await?, "3");
         Ok(())
     }
 }

@@ -57,7 +57,7 @@ impl Link {
             Effect::Elsewhere => {
                 checkpoint.has_foreign_statements |= tracker.job.settings.follows_only
             }
-            Effect::EventStatus(name) => self.disable_kept_event(&name).await?,
+            Effect::EventStatus(name) => self.follow_event_status(&name, &mut tracker.job).await?,
             Effect::Objects(kind, names) => {
                 // A later routine of this name must not inherit the privileges on this one.
                 let drops = query.is_some_and(|it| it.starts_with("DROP"));
@@ -102,6 +102,7 @@ impl Link {
             Effect::Database(name) => {
                 tables::define_database((&mut self.origin, &mut self.target), &self.dialect, &name)
                     .await?;
+                self.follow_database_collation(&name, &mut tracker.job).await?;
                 (tracker.job.checkpoint.has_stale_list, tracker.job.checkpoint.is_suspect) =
                     (true, true);
             }
@@ -112,20 +113,6 @@ impl Link {
             Some(_) => tracker.save().await,
             None => tracker.save_if_due().await,
         }
-    }
-
-    /// A cutover leaves the old server's events enabled if its scheduler is off. Once a client has set
-    /// the status of one, the cluster's counts: a rollback enables the event if it is enabled there.
-    async fn disable_kept_event(&mut self, name: &Name) -> Result<()> {
-        if self.target.side == Side::Cluster {
-            return Ok(());
-        }
-        for (event, status) in self.target.objects(&name.0, ObjectKind::Event).await? {
-            if status == "ENABLED" && event.1.to_lowercase() == name.1.to_lowercase() {
-                self.target.set_event(&event, "DISABLE").await?;
-            }
-        }
-        Ok(())
     }
 
     /// Finds the tables to copy after an unknown change at `at`: the one that its incident names, and those

@@ -160,8 +160,9 @@ pub(super) fn effect(query: &Query, databases: &[String], folds_names: bool) -> 
                 if matches!(subject, Subject::Rows) { Effect::Elsewhere } else { Effect::Nothing };
             return if databases.iter().any(is_used) { Effect::Unknown } else { other };
         }
-        Subject::Database { .. } => {
-            let name = fold(&query.database);
+        Subject::Database { name, .. } => {
+            // A server logs it as the default database, but a cluster logs the session's.
+            let name = fold(name.as_deref().filter(|_| is_utf8(query)).unwrap_or(&query.database));
             return if databases.contains(&name) {
                 Effect::Database(name)
             } else {
@@ -239,6 +240,8 @@ mod tests {
                 Effect::EventStatus(Name("d".into(), "e".into())),
             ),
             ("ALTER EVENT o.e ENABLE", Effect::Nothing),
+            ("ALTER DATABASE o COLLATE latin1_bin", Effect::Nothing),
+            ("ALTER DATABASE COLLATE latin1_bin", Effect::Database("d".into())),
             (
                 "CREATE DEFINER=`a`@`%` TRIGGER g BEFORE INSERT ON t FOR EACH ROW DO 1",
                 Effect::Objects(ObjectKind::Trigger, names("g")),

@@ -73,7 +73,13 @@ pub(crate) async fn sync(
     }
 
     for (kind, name) in &obsolete {
-        let is_it = |(object, _): &Replacement| object.kind == *kind && object.name == *name;
+        // The name of a routine is case-insensitive.
+        let is_it = |(object, _): &Replacement| {
+            let is_respelled = kind.is_routine()
+                && object.name.0 == name.0
+                && object.name.1.to_lowercase() == name.1.to_lowercase();
+            object.kind == *kind && (object.name == *name || is_respelled)
+        };
         if !(pair.target.replaces(*kind) && objects.iter().any(is_it)) {
             pair.target.drop_object(*kind, name).await?;
             if kind.is_routine() && pair.target.side == Side::Source && objects.iter().any(is_it) {
@@ -123,7 +129,7 @@ impl Pair<'_> {
             // Setting a sequence would count as a client's write there.
             Side::Source => {
                 await_definer(&mut object, origin, meta).await?;
-                definers::restore_recorded(&mut object, job);
+                definers::restore_recorded(&mut object, origin, job);
             }
             Side::Cluster => {
                 if let Some(reason) = changed_meaning(origin, target, &object).await? {

@@ -39,6 +39,8 @@ pub enum Subject {
     EventStatus(Name),
     /// It creates, alters or drops a database.
     Database {
+        /// Its name, unless the statement leaves it to the default database.
+        name: Option<String>,
         /// Its name, if its tables are dropped.
         dropped: Option<String>,
     },
@@ -89,7 +91,14 @@ impl Subject {
             "" | "PACKAGE" => return None,
             "TEMPORARY" | "USER" | "ROLE" | "SERVER" => Self::Nothing,
             "DATABASE" | "SCHEMA" => {
-                Self::Database { dropped: { cursor }.name().filter(|_| drops) }
+                const OPTIONS: &str =
+                    "DEFAULT CHAR CHARACTER CHARSET COLLATE COMMENT ENCRYPTION READ";
+                let name = { cursor }.name();
+                let has_name = !verb.is_any("ALTER") || !cursor.is_any(OPTIONS);
+                Self::Database {
+                    dropped: name.clone().filter(|_| drops),
+                    name: name.filter(|_| has_name),
+                }
             }
             "TABLE" | "TABLES" if verb.is_any("RENAME") => Self::Rename(names()?),
             "TABLE" | "TABLES" => Self::Tables(names()?),
