@@ -20,7 +20,6 @@ use shardline_router::{
     lexer::{Lexer, SqlMode},
     plan::TableName,
 };
-use shardline_syntax::trigger::with_database_collation;
 use std::sync::Arc;
 
 /// Maximum number of events in a cluster.
@@ -45,6 +44,9 @@ pub trait Host {
 
     /// Has a server check the syntax of a body.
     async fn check_body(&mut self, body: &str) -> Result<(), Self::Failure>;
+
+    /// Returns an event's body with `collation` spelled out wherever it inherits its database's.
+    fn body_with_collation(&self, event: &Event, collation: &str) -> String;
 
     /// Runs a query and returns its first row.
     async fn row(&mut self, sql: &str) -> Result<Vec<Option<String>>, Self::Failure>;
@@ -112,7 +114,6 @@ pub async fn run<H: Host>(
 pub async fn keep_inherited_collation<H: Host>(
     host: &mut H,
     database: &str,
-    is_mariadb: bool,
 ) -> Result<(), H::Failure> {
     for _ in 0..ATTEMPTS {
         let (catalog, mut is_done) = (host.catalog(), true);
@@ -121,7 +122,7 @@ pub async fn keep_inherited_collation<H: Host>(
         };
         for (event, version) in catalog.events().into_iter().filter(|it| it.0.database == database)
         {
-            let body = with_database_collation(&event.body, &event.sql_mode, collation, is_mariadb);
+            let body = host.body_with_collation(&event, collation);
             if body != event.body {
                 is_done &= host.propose(Event { body, ..event }.put(Some(version))).await?;
             }
@@ -257,9 +258,7 @@ impl<H: Host> Run<'_, H> {
         let catalog = self.host.catalog();
         let [from, to] = [&old.database, &name.database].map(|it| catalog.databases.get(it));
         if let Some((from, _)) = from.zip(to).filter(|(from, to)| from.collation != to.collation) {
-            let is_mariadb = self.context.mode.is_mariadb();
-            event.body =
-                with_database_collation(&event.body, &event.sql_mode, &from.collation, is_mariadb);
+            event.body = self.host.body_with_collation(&event, &from.collation);
         }
         drop(catalog);
         (event.database, event.name) = (name.database.clone(), name.table.clone());

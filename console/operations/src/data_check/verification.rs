@@ -8,7 +8,6 @@ use super::{
 use crate::control::ControlPlane;
 use shardline_admin::error::OperationError;
 use shardline_backup::logical::session::Session;
-use shardline_ddl::information_schema::collation_sql;
 use shardline_import::Inconsistency;
 use shardline_model::catalog::{Catalog, Table, TableKind};
 use shardline_replicate::verify::programs;
@@ -69,10 +68,14 @@ impl ControlPlane {
         catalog: &Catalog,
         database: &str,
     ) -> Result<Option<Inconsistency>, OperationError> {
+        let sql = format!(
+            "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = {}",
+            shardline_router::utf8_literal(database)
+        );
         let mut first = None;
         for shard in catalog.shards.values().filter(|it| !catalog.is_joining(it.id)) {
             let mut session = Session::on_server(&shard.primary, &self.account).await?;
-            let own = session.texts(&collation_sql(database)).await?;
+            let own = session.texts(&sql).await?;
             let (other, wanted) = first.get_or_insert((&shard.name, own.clone()));
             if own != *wanted {
                 return Ok(Some(Inconsistency {

@@ -8,10 +8,11 @@ use crate::{
     session::Session,
 };
 use shardline_meta_client::{ProposeError, RejectionKind, pause::Activity};
-use shardline_model::{catalog::Catalog, change::Change, privileges::Privileges};
+use shardline_model::{catalog::Catalog, change::Change, event::Event, privileges::Privileges};
 use shardline_programs::event::{self, Answer, Context, Host};
 use shardline_results::{answer::Protocol, diagnostics::Level};
 use shardline_router::lexer::Lexer;
+use shardline_syntax::trigger::with_database_collation;
 use std::{sync::Arc, time::SystemTime};
 
 /// Runs an event statement and responds to the client.
@@ -72,7 +73,7 @@ pub(super) async fn keep_collation(
     if !sets_collation {
         return Ok(());
     }
-    event::keep_inherited_collation(&mut EventHost(session), database, mode.is_mariadb()).await
+    event::keep_inherited_collation(&mut EventHost(session), database).await
 }
 
 /// Runs `SET GLOBAL event_scheduler`.
@@ -115,6 +116,15 @@ impl Host for EventHost<'_> {
             return Err(SqlError::not_supported(reason, "set one in the configuration").into());
         }
         super::ddl::dry_run_program(exec, body).await
+    }
+
+    fn body_with_collation(&self, event: &Event, collation: &str) -> String {
+        with_database_collation(
+            &event.body,
+            &event.sql_mode,
+            collation,
+            self.0.exec.mode.is_mariadb(),
+        )
     }
 
     async fn row(&mut self, sql: &str) -> Result<Vec<Option<String>>, Failure> {
