@@ -6,10 +6,7 @@ mod names;
 
 pub(crate) use self::{
     derived::AggregateFinder,
-    names::{
-        column_index, column_parts, find_table, is_built_in, is_system_schema, primary_key,
-        same_name,
-    },
+    names::{column_index, column_parts, find_table, is_built_in, primary_key, same_name},
 };
 use crate::{
     call_dependencies::CallDependencies,
@@ -21,6 +18,7 @@ use crate::{
     word::WordFlags,
 };
 pub(crate) use in_subquery::{filterable_item, only_item};
+pub use names::is_system_schema;
 use shardline_model::catalog::{Catalog, Column, Sharding, Table, TableKind};
 use smallvec::SmallVec;
 use sqlparser::ast::{

@@ -13,7 +13,22 @@ use shardline_model::{
     catalog::Catalog,
     sql::{quote_identifier, quote_qualified},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
+
+/// Words after which a name with a parenthesis is a table or an index. All are reserved, so no
+/// column or alias can pass for one.
+const BEFORE_OTHER_NAMES: &[&str] = &[
+    "INSERT",
+    "REPLACE",
+    "IGNORE",
+    "DELAYED",
+    "LOW_PRIORITY",
+    "INTO",
+    "TABLE",
+    "KEY",
+    "INDEX",
+    "REFERENCES",
+];
 
 /// A function's name as a call writes it. Quotes or a space can turn a keyword into a stored function's name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +56,30 @@ impl CallName {
         let name = if self.is_quoted { quote_identifier(&self.name) } else { self.name.clone() };
         format!("{name}{}()", if self.has_space { " " } else { "" })
     }
+}
+
+/// The names that are followed by an argument list.
+pub(crate) fn called_names<'p>(pieces: &'p Pieces<'_>) -> impl Iterator<Item = Range<usize>> + 'p {
+    let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
+    let names = opens.map(|end| match end >= 3 && pieces.is(end - 2, TokenKind::Dot) {
+        true => end - 3..end,
+        false => end - 1..end,
+    });
+    names.filter(|name| name.start == 0 || !pieces.is_any_word(name.start - 1, BEFORE_OTHER_NAMES))
+}
+
+/// Finds all that may be calls of functions, each with the database that qualifies it.
+pub fn calls(sql: &[u8], mode: SqlMode) -> BTreeSet<(Option<String>, CallName)> {
+    let Ok(pieces) = Pieces::of(sql, mode) else { return BTreeSet::new() };
+    let call = |name: Range<usize>| match name.len() {
+        1 => Some((None, CallName::at(&pieces, name.start)?)),
+        _ => {
+            let [database, name] = [name.start, name.end - 1].map(|at| pieces.identifier(at));
+            let call = CallName { name: name?.into(), is_quoted: true, has_space: false };
+            Some((Some(database?.into()), call))
+        }
+    };
+    called_names(&pieces).filter_map(call).collect()
 }
 
 /// Finds the unqualified calls whose names are those of stored functions in `database`.

@@ -44,6 +44,7 @@ mod sampled_keys;
 pub mod search;
 mod session;
 mod table_refs;
+pub use bind::is_system_schema;
 pub use ddl::unsupported_defaults;
 pub use planner::sequence::last_value_variable;
 pub use session::{

@@ -34,7 +34,7 @@ pub struct NamedTables {
 }
 
 /// The database whose contents or definition a `SHOW` statement asks for by name.
-pub(crate) fn shown_database(tokens: &Tokens<'_>) -> Option<String> {
+pub fn shown_database(tokens: &Tokens<'_>) -> Option<String> {
     let is_any = |at: usize, words: &str| words.split(' ').any(|it| tokens.is_keyword(at, it));
     let end = (0..tokens.len()).find(|at| is_any(*at, "WHERE LIKE")).unwrap_or(tokens.len());
     let mut sources = (1..end).filter(|at| is_any(*at, "FROM IN"));

@@ -434,6 +434,10 @@ pub enum ShowTarget {
     Triggers,
     /// SHOW TABLES.
     Tables,
+    /// SHOW OPEN TABLES.
+    OpenTables,
+    /// SHOW PROCEDURE STATUS, and the like for functions and packages.
+    Routines,
     /// SHOW INDEX of a table.
     Indexes(TableName),
     /// SHOW COLUMNS of a table, and DESCRIBE.

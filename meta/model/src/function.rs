@@ -1,9 +1,12 @@
 //! Dependencies of stored functions, used to plan statements that call them. The servers store the
 //! function bodies. One catalog record holds all functions of one name, keyed by database.
 
-use crate::{catalog::Catalog, change::Change, definer::Definer};
+use crate::{catalog::Catalog, change::Change, definer::Definer, record::Record};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The record kind for stored functions.
 pub const KIND: &str = "functions";
@@ -124,6 +127,16 @@ impl Catalog {
                 Change::PutRecord { kind, name, from, text: serde_json::json!(all).to_string() }
             }
         })
+    }
+
+    /// Replaces a function in a catalog that only one statement sees.
+    pub fn set_function(&mut self, database: &str, name: &str, uses: FunctionDependencies) {
+        if let Some(Change::PutRecord { kind, name, text, .. }) =
+            self.with_function(database, name, Some(uses))
+        {
+            let record = Record { version: self.epoch, text: text.into() };
+            Arc::make_mut(&mut self.records).entry(kind).or_default().insert(name, record);
+        }
     }
 
     fn functions_named(&self, name: &str) -> BTreeMap<String, FunctionDependencies> {

@@ -19,6 +19,17 @@ pub fn sees_table(rights: &EffectivePrivileges<'_>, database: &str, table: &str)
         || rights.within_table(database, table).intersects(on_tables())
 }
 
+/// The privileges that make a routine visible.
+fn on_routines() -> Privileges {
+    Privileges::EXECUTE | Privileges::CREATE_ROUTINE | Privileges::ALTER_ROUTINE
+}
+
+/// Whether the account sees the routines of a database in SHOW PROCEDURE STATUS.
+pub fn sees_routines(rights: &EffectivePrivileges<'_>, database: &str) -> bool {
+    rights.on(database, None).intersects(on_routines())
+        || rights.on("mysql", Some("proc")).contains(Privileges::SELECT)
+}
+
 /// Whether the account sees a column of a table that it sees: it has no column grants there, or one
 /// on this column.
 pub fn sees_column(
@@ -48,9 +59,7 @@ pub fn condition(of: &str, rights: &EffectivePrivileges<'_>, catalog: &Catalog) 
     };
     let wanted = match of {
         "TRIGGERS" => Privileges::TRIGGER,
-        "ROUTINES" | "PARAMETERS" => {
-            Privileges::EXECUTE | Privileges::CREATE_ROUTINE | Privileges::ALTER_ROUTINE
-        }
+        "ROUTINES" | "PARAMETERS" => on_routines(),
         _ => on_tables(),
     };
     if rights.everywhere().intersects(wanted) {

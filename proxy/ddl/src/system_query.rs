@@ -3,6 +3,7 @@
 use shardline_model::sql::quote_identifier;
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
+    plan::TableName,
     view::SessionView,
 };
 use std::{borrow::Cow, ops::Range};
@@ -31,6 +32,23 @@ const CORRECTED: [&str; 14] = [
 /// The tables that are replaced only to hide rows from an account, or for their SECURITY_TYPE.
 pub const FILTERED: [&str; 5] =
     ["CHECK_CONSTRAINTS", "PARAMETERS", "REFERENTIAL_CONSTRAINTS", "ROUTINES", "VIEWS"];
+/// The `information_schema` tables that are the same for every account.
+const PUBLIC: [&str; 14] = [
+    "ALL_PLUGINS",
+    "CHARACTER_SETS",
+    "COLLATIONS",
+    "COLLATION_CHARACTER_SET_APPLICABILITY",
+    "ENGINES",
+    "GLOBAL_VARIABLES",
+    "KEYWORDS",
+    "PLUGINS",
+    "SESSION_VARIABLES",
+    "SPATIAL_REF_SYS",
+    "SQL_FUNCTIONS",
+    "ST_SPATIAL_REFERENCE_SYSTEMS",
+    "ST_UNITS_OF_MEASURE",
+    "SYSTEM_VARIABLES",
+];
 /// Keywords that precede a table name.
 const BEFORE_TABLES: [&str; 8] =
     ["FROM", "JOIN", "STRAIGHT_JOIN", "OJ", "USING", "UPDATE", "IGNORE", "LOW_PRIORITY"];
@@ -73,6 +91,13 @@ pub fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
     let has =
         |name: &str| sql.windows(name.len()).any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
     is_schema(database) || has(SCHEMA) || has(USERS_SCHEMA)
+}
+
+/// Whether an `information_schema` table may show what only the server's account may see.
+pub fn is_unfiltered(name: &TableName) -> bool {
+    name.database.eq_ignore_ascii_case(SCHEMA)
+        && corrected(SCHEMA, &name.table).is_none()
+        && !PUBLIC.iter().any(|it| it.eq_ignore_ascii_case(&name.table))
 }
 
 /// Returns the qualified name of a table that is replaced.

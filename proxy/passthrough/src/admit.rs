@@ -12,8 +12,8 @@ use shardline_router::{
     lexer::Lexer,
     named_tables::NamedTables,
     plan::{
-        DdlKind, InsertId, Plan, SessionStatement, ShardSql, Single, StatementTraits, Target,
-        WriteEffects,
+        DdlKind, InsertId, Plan, SessionStatement, ShardSql, ShowTarget, Single, StatementTraits,
+        Target, WriteEffects,
     },
     privileges::{PrivilegeRequirement, required_privileges},
     template::{BindInput, Template},
@@ -52,8 +52,8 @@ pub struct Request<'a> {
     pub is_super: bool,
     /// Whether the source's triggers are known to use no session state.
     pub has_plain_triggers: bool,
-    /// Whether its account may see every table of a database.
-    pub sees_all_of: &'a dyn Fn(&str) -> bool,
+    /// Whether its account may see all that a `SHOW` statement lists for a database.
+    pub sees_all_of: &'a dyn Fn(&str, Option<&ShowTarget>) -> bool,
 }
 
 /// A statement that runs on the shards.
@@ -252,16 +252,21 @@ impl Imports {
         let is_routine = matches!(plan, Plan::Session(SessionStatement::Routine(_)));
         let is_procedure = || is_routine && !has_word(request, "FUNCTION");
         let names = || NamedTables::of(input.sql, &session.view).unwrap_or_default();
+        let shown = match &*plan {
+            Plan::Session(SessionStatement::ShowDefinitions(shown)) => Some(shown),
+            _ => None,
+        };
         match (route.serving, route.passes_through, kind) {
             (Side::Cluster, ..) | (_, false, SchemaStatement::Show) => return Ok(None),
             // The source would list all that the import's account sees.
             (.., SchemaStatement::Show)
-                if !databases.iter().all(|it| (request.sees_all_of)(it)) =>
+                if !databases.iter().all(|it| (request.sees_all_of)(it, shown)) =>
             {
                 return Ok(None);
             }
             (_, false, _) => return Err(Denial::Refused(SqlError::follows_source(route.id))),
             _ if !databases.iter().all(|database| route.has(database))
+                || names().tables.iter().any(session.would_reveal)
                 || (!is_procedure()
                     && import.lacks_any(&names(), &session.view, input.catalog)) =>
             {

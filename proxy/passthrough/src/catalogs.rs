@@ -41,6 +41,8 @@ pub struct SessionFacts<'a> {
     pub writers: &'a [ShardId],
     /// Whether it has a temporary table of this name.
     pub is_temporary: &'a dyn Fn(&TableName) -> bool,
+    /// Whether a source would show it rows of this table that only the import's account may see.
+    pub would_reveal: &'a dyn Fn(&TableName) -> bool,
 }
 
 /// The source that is the only shard of `catalog`, if it is a source's catalog.
@@ -51,6 +53,22 @@ pub fn source_of(catalog: &Catalog) -> Option<ShardId> {
 fn map_tables(database: &Database, change: impl Fn(&Table) -> Table) -> Database {
     let tables = database.tables.iter().map(|(name, it)| (name.clone(), Arc::new(change(it))));
     Database { tables: tables.collect(), ..database.clone() }
+}
+
+/// A table that only the source has.
+pub(crate) fn unknown_table(name: &TableName, shard: ShardId) -> Table {
+    Table {
+        id: UNKNOWN_TABLE,
+        database: name.database.clone(),
+        name: name.table.clone(),
+        kind: TableKind::Single { shard },
+        columns: Vec::new(),
+        unique_keys: Vec::new(),
+        auto_increment: None,
+        view: None,
+        definer: None,
+        details: Some(Arc::default()),
+    }
 }
 
 impl Import {
@@ -110,22 +128,14 @@ impl Import {
     /// Builds the source's catalog. It has all `named` tables, as the copy's schema may be behind.
     fn source_catalog(&self, base: Arc<Catalog>, named: &[TableName]) -> Catalog {
         let (shard, mut databases) = (self.route.source_id(), self.on_source.clone());
-        for TableName { database, table } in named {
-            let found = databases.get_mut(database).filter(|it| !it.tables.contains_key(table));
-            let Some(found) = found else { continue };
-            let unknown = Table {
-                id: UNKNOWN_TABLE,
-                database: database.clone(),
-                name: table.clone(),
-                kind: TableKind::Single { shard },
-                columns: Vec::new(),
-                unique_keys: Vec::new(),
-                auto_increment: None,
-                view: None,
-                definer: None,
-                details: Some(Arc::default()),
+        for name in named {
+            let found = databases.get_mut(&name.database);
+            let Some(found) = found.filter(|it| !it.tables.contains_key(&name.table)) else {
+                continue;
             };
-            Arc::make_mut(found).tables.insert(table.clone(), Arc::new(unknown));
+            Arc::make_mut(found)
+                .tables
+                .insert(name.table.clone(), Arc::new(unknown_table(name, shard)));
         }
         Catalog {
             version: base.version,
@@ -165,7 +175,8 @@ impl Imports {
         let NamedTables { tables, qualifiers, strings, is_definition, .. } = &names;
         let shows_other =
             names.shown_database.as_ref().is_some_and(|it| self.of_database(it).is_none());
-        if *is_definition || shows_other || tables.iter().any(session.is_temporary) {
+        let is_of_cluster = |it| (session.is_temporary)(it) || (session.would_reveal)(it);
+        if *is_definition || shows_other || tables.iter().any(is_of_cluster) {
             return None;
         }
         // Other names are those of system tables, which the source has too, or of CTEs.

@@ -6,6 +6,7 @@
 
 pub mod admit;
 mod catalogs;
+pub mod definitions;
 pub mod hold;
 pub mod locks;
 pub mod sampler;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
-use shardline_router::plan::TableName;
+use shardline_router::{definer::Clauses, function_names::CallName, plan::TableName};
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -31,6 +31,7 @@ pub(crate) struct SourceView {
     pub(crate) select: String,
     pub(crate) columns: Vec<shardline_model::catalog::Column>,
     pub(crate) collation: String,
+    pub(crate) clauses: Clauses,
 }
 
 /// Identifies the definitions of all tables and routines.
@@ -101,7 +102,11 @@ pub(crate) struct Memos {
     pub(crate) source_triggers:
         Memo<shardline_model::id::ShardId, Arc<shardline_passthrough::triggers::TriggerEffects>>,
     /// What an import's source has under the name of a view of the copy.
-    pub(crate) source_views: Memo<shardline_model::id::TableId, Option<SourceView>>,
+    pub(crate) source_views: Memo<TableName, Option<SourceView>>,
+    /// The tables of the copy that are no views on the source either.
+    pub(crate) source_tables: Memo<TableName, ()>,
+    /// Whether an import's source has a built-in function.
+    pub(crate) source_built_ins: Memo<(shardline_model::id::ShardId, CallName), bool>,
     /// The estimated rows of a query.
     pub(crate) estimates: Memo<Vec<u8>, f64>,
 }

@@ -93,30 +93,47 @@ pub(crate) fn for_cluster(object: &mut Object, source: &Server, catalog: &Catalo
     }
 }
 
-/// The user name of an object's definer, or of the account that its definer substitutes.
-pub(crate) fn user_of(object: &Object, server: &Server) -> Option<String> {
-    let name = definer_of(object, server)?;
-    Some(name.as_account().substituted().map_or(name.user.clone(), |it| it.user.to_owned()))
+/// Whether the cluster's object has the definer that `original`, the old server's, gets there.
+/// Otherwise a client has assigned another one.
+pub(crate) fn has_definer_of(
+    object: &Object,
+    original: &Object,
+    cluster: &Server,
+    catalog: &Catalog,
+    import: u32,
+) -> bool {
+    let Some((shown, original)) = definer_of(object, cluster).zip(definer_of(original, cluster))
+    else {
+        return true;
+    };
+    let (shown, original) = (shown.as_account(), original.as_account());
+    let has_account = [substitute_key(import, original), original.key()]
+        .iter()
+        .any(|key| catalog.users.contains_key(key));
+    // The cluster ignores a host for which it has no account.
+    let is_host_ignored = !has_account && shown.key() == original.user;
+    is_host_ignored || shown.substituted().unwrap_or(shown).key() == original.key()
 }
 
 /// Gives a trigger or an event of the cluster the definer that it had on the old server, unless a
-/// client has given it another user's since.
-pub(crate) fn restore_recorded(object: &mut Object, cluster: &Server, job: &Job) {
+/// client has given it another one since.
+pub(crate) fn restore_recorded(
+    object: &mut Object,
+    cluster: &Server,
+    job: &Job,
+    catalog: &Catalog,
+) {
     if !matches!(object.kind, ObjectKind::Trigger | ObjectKind::Event) {
         return;
     }
-    let user = user_of(object, cluster);
     let recorded = job.switch.definers.iter().filter(|(name, _)| *name == object.name);
     let mut restored = recorded.map(|(_, clause)| {
         let mut restored = object.clone();
         restored.definition.set_definer(clause);
         restored
     });
-    let has_user = |it: &Object| {
-        let recorded = user_of(it, cluster);
-        user.is_none() || recorded.is_none() || recorded == user
-    };
-    if let Some(restored) = restored.find(has_user) {
+    if let Some(restored) = restored.find(|it| has_definer_of(object, it, cluster, catalog, job.id))
+    {
         *object = restored;
     }
 }

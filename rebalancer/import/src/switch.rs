@@ -10,7 +10,7 @@ mod events;
 use crate::{
     definers,
     error::{ImportError, Result},
-    job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
+    job::{Checkpoint, Job, LeftOut, Name, ObjectKind, OldServer, State},
     link::Link,
     objects::{self, Object},
     other_databases, rehearsal,
@@ -38,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const PASSED_WITHIN_S: u64 = 60;
 /// ER_EVENT_DOES_NOT_EXIST.
 const NO_SUCH_EVENT: u16 = 1539;
+/// Ends the reason of a left-out event that a cutover has disabled. Stored jobs have this text.
+const SUSPENDED: &str = "; it runs on neither side until a rollback";
 
 /// Releases the import's hold, and makes the job follow the route. It needs no server.
 pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
@@ -66,33 +68,44 @@ pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
 
 /// Enables the serving side's events, and ends `read_only` if that side is the source.
 pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
-    let (switch, serving) = (&mut tracker.job.switch, tracker.job.origin);
-    let mut missing = Vec::new();
-    let ends_read_only = switch.made_read_only && serving == Side::Source;
-    if ends_read_only || !switch.paused_events.is_empty() {
-        let mut server = sides.writer(serving).open().await?;
-        if ends_read_only {
-            server.run("SET GLOBAL read_only = 0").await?;
-            switch.made_read_only = false;
-        }
-        for event in &switch.paused_events {
-            match server.set_event(event, "ENABLE").await {
-                Err(error) if error.code() == Some(NO_SUCH_EVENT) => {
-                    missing.push(event.to_string())
-                }
-                enabled => enabled?,
+    let Job { switch, left_out, settings, origin: serving, .. } = &mut tracker.job;
+    let is_source = *serving == Side::Source;
+    let ends_read_only = switch.made_read_only && is_source;
+    let has_suspended = is_source && left_out.iter().any(|it| it.reason.ends_with(SUSPENDED));
+    if !ends_read_only && !has_suspended && switch.paused_events.is_empty() {
+        return tracker.save().await;
+    }
+
+    let mut server = sides.writer(*serving).open().await?;
+    if ends_read_only {
+        server.run("SET GLOBAL read_only = 0").await?;
+        switch.made_read_only = false;
+    }
+    for database in settings.databases.iter().filter(|_| has_suspended) {
+        for (event, _) in server.objects(database, ObjectKind::Event).await? {
+            if let Some(entry) = entry_of(left_out, &event)
+                && let Some(reason) = entry.reason.strip_suffix(SUSPENDED)
+            {
+                entry.reason = reason.to_owned();
+                switch.paused_events.push(event);
             }
         }
-        switch.paused_events.clear();
     }
-    let job = &mut tracker.job;
-    missing.retain(|name| job.left_out.iter().any(|it| it.kind == "event" && it.name == *name));
-    for name in missing {
-        job.note(format!(
-            "Event {name} is left out, so it runs on neither side. After a rollback, run ALTER EVENT .. ENABLE."
-        ));
+    for event in &switch.paused_events {
+        match server.set_event(event, "ENABLE").await {
+            Err(error) if error.code() == Some(NO_SUCH_EVENT) => {
+                let entry = entry_of(left_out, event).filter(|it| !it.reason.ends_with(SUSPENDED));
+                entry.into_iter().for_each(|it| it.reason.push_str(SUSPENDED));
+            }
+            enabled => enabled?,
+        }
     }
+    switch.paused_events.clear();
     tracker.save().await
+}
+
+fn entry_of<'l>(left_out: &'l mut [LeftOut], event: &Name) -> Option<&'l mut LeftOut> {
+    left_out.iter_mut().find(|it| it.kind == "event" && it.name == event.to_string())
 }
 
 /// Drops the old server's triggers, so that it can follow the cluster.
@@ -116,7 +129,8 @@ impl Link {
             for (name, _) in self.origin.objects(&database, ObjectKind::Trigger).await? {
                 let trigger = self.origin.listed_object(ObjectKind::Trigger, &name).await?;
                 let Some(mut trigger) = trigger else { continue };
-                definers::restore_recorded(&mut trigger, &self.origin, &tracker.job);
+                let catalog = tracker.importer.catalog();
+                definers::restore_recorded(&mut trigger, &self.origin, &tracker.job, &catalog);
                 triggers.push(trigger);
             }
         }

@@ -39,7 +39,8 @@ pub(crate) fn is_built_in(database: &str, table: &str) -> bool {
         })
 }
 
-pub(crate) fn is_system_schema(name: &str) -> bool {
+/// Whether every server has this database.
+pub fn is_system_schema(name: &str) -> bool {
     SYSTEM_SCHEMAS.iter().any(|schema| schema.eq_ignore_ascii_case(name))
 }
 

@@ -3,6 +3,7 @@
 
 use super::{PrivilegeCollector, PrivilegeRequirement};
 use crate::{
+    function_names::called_names,
     lexer::{TokenKind, Tokens},
     parse::Pieces,
     plan::TableName,
@@ -11,26 +12,11 @@ use crate::{
 use shardline_model::{catalog::Table, privileges::Privileges};
 use std::ops::Range;
 
-/// Words after which a name with a parenthesis is a table or an index. All are reserved, so no
-/// column or alias can pass for one.
-const BEFORE_OTHER_NAMES: &[&str] = &[
-    "INSERT",
-    "REPLACE",
-    "IGNORE",
-    "DELAYED",
-    "LOW_PRIORITY",
-    "INTO",
-    "TABLE",
-    "KEY",
-    "INDEX",
-    "REFERENCES",
-];
-
 impl PrivilegeCollector<'_> {
     /// Adds the requirements of function calls; `database` applies to unqualified names.
     pub(super) fn of_calls(&mut self, pieces: &Pieces<'_>, database: Option<&str>) {
         self.of_file_functions(pieces);
-        for name in calls(pieces) {
+        for name in called_names(pieces) {
             let Some((database, function)) = table_refs::named(pieces, &name, database) else {
                 continue;
             };
@@ -46,7 +32,7 @@ impl PrivilegeCollector<'_> {
 
     /// Requires FILE for LOAD_FILE(), which can also be called by its quoted name.
     pub(super) fn of_file_functions(&mut self, pieces: &Pieces<'_>) {
-        let mut functions = calls(pieces).filter_map(|name| pieces.identifier(name.end - 1));
+        let mut functions = called_names(pieces).filter_map(|name| pieces.identifier(name.end - 1));
         if functions.any(|function| function.eq_ignore_ascii_case("LOAD_FILE")) {
             self.everywhere(Privileges::FILE);
         }
@@ -78,16 +64,6 @@ impl PrivilegeCollector<'_> {
             }
         }
     }
-}
-
-/// The names that are followed by an argument list.
-fn calls<'p>(pieces: &'p Pieces<'_>) -> impl Iterator<Item = Range<usize>> + 'p {
-    let opens = (1..pieces.len()).filter(|at| pieces.is(*at, TokenKind::LeftParen));
-    let names = opens.map(|end| match end >= 3 && pieces.is(end - 2, TokenKind::Dot) {
-        true => end - 3..end,
-        false => end - 1..end,
-    });
-    names.filter(|name| name.start == 0 || !pieces.is_any_word(name.start - 1, BEFORE_OTHER_NAMES))
 }
 
 /// Whether `DIRECTORY [=] 'path'` starts at `index`.

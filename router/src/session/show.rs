@@ -11,7 +11,6 @@ use crate::{
 
 /// SHOW variants that any one shard can answer for the cluster.
 const ON_ANY_SHARD: &[&str] = &[
-    "OPEN TABLES",
     "TABLE TYPES",
     "COLUMNS",
     "FIELDS",
@@ -44,10 +43,6 @@ const ON_ANY_SHARD: &[&str] = &[
     "REPLICA HOSTS",
     "PLUGINS",
     "PRIVILEGES",
-    "PROCEDURE STATUS",
-    "FUNCTION STATUS",
-    "PACKAGE STATUS",
-    "PACKAGE BODY STATUS",
     "PROFILES",
     "PROFILE",
     "CONTRIBUTORS",
@@ -99,6 +94,13 @@ pub(super) fn recognise(
     }
     if ["TABLES", "FULL TABLES"].iter().any(|words| cursor.are(words)) {
         return session(SessionStatement::ShowDefinitions(ShowTarget::Tables));
+    }
+    if cursor.are("OPEN TABLES") {
+        return session(SessionStatement::ShowDefinitions(ShowTarget::OpenTables));
+    }
+    let lists = ["PROCEDURE STATUS", "FUNCTION STATUS", "PACKAGE STATUS", "PACKAGE BODY STATUS"];
+    if lists.iter().any(|words| cursor.are(words)) {
+        return session(SessionStatement::ShowDefinitions(ShowTarget::Routines));
     }
     if cursor.accept_any(&["INDEX", "INDEXES", "KEYS"]) {
         let table = table_from(cursor, database)?;

@@ -341,7 +341,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn mariadb_a_rollback_keeps_the_privileges_on_a_replaced_routine() -> Result<()> {
+    async fn mariadb_a_rollback_keeps_left_out_events_and_privileges_on_routines() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
         let setup = [
             "SET GLOBAL event_scheduler = ON",
@@ -353,6 +353,7 @@ mod slow {
             "GRANT EXECUTE ON PROCEDURE shop.dropped TO app",
             "SET sql_mode = ORACLE",
             "CREATE DEFINER = app EVENT shop.ora ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
+            "CREATE DEFINER = app EVENT shop.off ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
         ];
         source.run(&setup).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
@@ -364,9 +365,14 @@ mod slow {
         ];
         sql::run(&mut cluster.connect().await?, &changes).await?;
 
-        let status = import.ends_with(0, "rollback 1 --yes").await?;
-        ensure!(status.contains("shop.ora is left out, so it runs on neither side"), "{status}");
+        let status = import.ends_with(0, "status 1").await?;
+        ensure!(status.matches("it runs on neither side").count() == 1, "{status}");
         let mut old = source.server.connect().await?;
+        let enabled = "SELECT event_name FROM information_schema.events WHERE status = 'ENABLED'";
+        ensure!(sql::rows(&mut old, enabled).await?.is_empty());
+
+        import.ends_with(0, "rollback 1 --yes").await?;
+        assert_eq!(sql::rows(&mut old, enabled).await?, [["ora"]]);
         let granted = "SELECT routine_name FROM mysql.procs_priv WHERE user = 'app'";
         assert_eq!(sql::rows(&mut old, granted).await?, [["replaced"]]);
         let bodies = "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = 'shop'";
@@ -431,6 +437,54 @@ mod slow {
         let pinned = "SELECT COUNT(*) FROM information_schema.events WHERE status = 'ENABLED' \
                       AND event_definition LIKE '%latin1_swedish_ci%'";
         assert_eq!(sql::value(&mut old, pinned).await?, "3");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_rollback_keeps_a_definers_new_host() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let trigger = |name: &str, host: &str| {
+            format!(
+                "CREATE OR REPLACE DEFINER = job@'{host}' TRIGGER shop.{name} BEFORE INSERT ON shop.t FOR EACH ROW DO 1"
+            )
+        };
+        let setup = [
+            "SET GLOBAL event_scheduler = ON",
+            "CREATE DATABASE shop",
+            "CREATE USER job@'10.1.%' IDENTIFIED BY 'a', job@'10.2.%' IDENTIFIED BY 'a', job IDENTIFIED BY 'a'",
+            "GRANT ALL ON shop.* TO job@'10.1.%', job@'10.2.%', job",
+            "GRANT SET USER ON *.* TO migrator",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE DEFINER = job@'10.1.%' EVENT shop.e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
+            &trigger("a", "10.1.%"),
+            &trigger("b", "10.1.%"),
+            &trigger("c", "10.1.%"),
+        ];
+        source.run(&setup).await?;
+        import
+            .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+            .await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        let changes = [
+            "ALTER DEFINER = job@'10.2.%' EVENT shop.e ENABLE",
+            &trigger("b", "10.2.%"),
+            &trigger("c", "%"),
+        ];
+        sql::run(&mut cluster.connect().await?, &changes).await?;
+        import.ends_with(0, "rollback 1 --yes").await?;
+
+        let mut old = source.server.connect().await?;
+        let of_triggers = "SELECT definer FROM information_schema.triggers WHERE trigger_schema = 'shop' \
+                           ORDER BY trigger_name";
+        assert_eq!(
+            sql::rows(&mut old, of_triggers).await?.concat(),
+            ["job@10.1.%", "job@10.2.%", "job@%"]
+        );
+        assert_eq!(
+            sql::value(&mut old, "SELECT definer FROM information_schema.events").await?,
+            "job@10.2.%"
+        );
         Ok(())
     }
 }

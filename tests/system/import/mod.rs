@@ -10,6 +10,7 @@ mod name_resolution;
 mod obstacles;
 mod online_alter;
 mod pass_through;
+mod privileges;
 mod related_tables;
 mod resumption;
 mod schema_changes;

@@ -14,6 +14,7 @@ use crate::{
 };
 use shardline_accounts::visibility::sees_table;
 use shardline_backend::state::SqlLiteral;
+use shardline_ddl::system_query;
 use shardline_model::{catalog::Catalog, id::Epoch, import::ImportRoute, privileges::Privileges};
 use shardline_passthrough::{
     SessionFacts,
@@ -25,7 +26,7 @@ use shardline_passthrough::{
     standby::CopyAccess,
 };
 use shardline_router::{
-    plan::{LockedTable, Plan, Rewrite, SessionStatement, Single, TableName, Target},
+    plan::{LockedTable, Plan, Rewrite, SessionStatement, ShowTarget, Single, TableName, Target},
     refusal::NO_SUCH_TABLE,
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
@@ -42,6 +43,10 @@ fn with_facts<T>(session: &Session, run: impl FnOnce(SessionFacts<'_>) -> T) -> 
         branches: &transaction.branches(),
         writers: transaction.writers(),
         is_temporary: &|name| session.exec.temporary.has(name),
+        would_reveal: &|name| {
+            system_query::is_unfiltered(name)
+                && !session.privileges(&session.exec.catalog()).is_all()
+        },
     })
 }
 
@@ -110,8 +115,15 @@ pub(super) fn admit(
     }
     let imports = shared.pass_through.imports(input.catalog, &shared.pools);
     let (began, is_super) = (began(session), session.may(Privileges::SUPER));
-    let sees_all_of =
-        &|database: &str| sees_table(&session.privileges(input.catalog), database, "");
+    let sees_all_of = &|database: &str, shown: Option<&ShowTarget>| {
+        let rights = session.privileges(input.catalog);
+        match shown {
+            Some(ShowTarget::Triggers) => rights.on(database, None).contains(Privileges::TRIGGER),
+            // These list all databases.
+            Some(ShowTarget::Routines | ShowTarget::OpenTables) => rights.is_all(),
+            _ => sees_table(&rights, database, ""),
+        }
+    };
     let triggers =
         source_of(input.catalog).and_then(|it| source_triggers::known(&session.exec, it));
     let has_plain_triggers = triggers.is_some_and(|it| it.are_none());

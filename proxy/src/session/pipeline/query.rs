@@ -3,7 +3,9 @@
 use super::{
     compensated_rows, import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
-    policy, rejection, replicas, time_zone_log, unlocked_reads, unlogged_variables,
+    policy, rejection, replicas,
+    source_privileges::SourceCheck,
+    time_zone_log, unlocked_reads, unlogged_variables,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -76,6 +78,7 @@ impl Session {
                 &planned.plan
                 && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
                 && super::source_schema::changed_source(&noted.plan, &planned.catalog).is_none()
+                && SourceCheck::of(self, &planned.plan, &planned.catalog).is_none()
                 && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
             {
                 let mut catalog = Some(planned.catalog);
@@ -184,6 +187,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let PlannedStatement { catalog, plan } =
             self.replan_when_ready(planned, &statement).await?;
+        if let Some(check) = SourceCheck::of(self, &plan, &catalog) {
+            Box::pin(check.run(self, statement.sql, &catalog)).await?;
+        }
         let mut noted = match plan {
             Ok(noted) => noted,
             Err(PlanObstacle::Refused(error)) => {

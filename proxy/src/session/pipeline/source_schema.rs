@@ -21,15 +21,16 @@ use shardline_ddl::information_schema::{
     collation_sql, columns_sql, definition, view_collation_sql,
 };
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Column},
     id::ShardId,
     sql::quote_qualified,
 };
 use shardline_passthrough::source_of;
 use shardline_router::{
+    definer::Clauses,
     expand::{self, ViewCollations},
     lexer::SqlMode,
-    plan::{Plan, Single, Target},
+    plan::{Plan, Single, TableName, Target},
     stored_text,
 };
 use std::sync::Arc;
@@ -85,11 +86,12 @@ pub(super) async fn with_current_views(
         };
         visited.push(view.id);
 
-        let found = match exec.shared.memos.source_views.get(version, &view.id) {
+        let name = TableName { database: view.database.clone(), table: view.name.clone() };
+        let found = match exec.shared.memos.source_views.get(version, &name) {
             Some(known) => known,
             None => {
-                let found = read_view(exec, source, &view).await?;
-                exec.shared.memos.source_views.put(version, view.id, found.clone());
+                let found = read_view(exec, source, &name).await?;
+                exec.shared.memos.source_views.put(version, name, found.clone());
                 found
             }
         };
@@ -106,16 +108,15 @@ pub(super) async fn with_current_views(
 }
 
 /// Returns `None` if the source has no such view.
-async fn read_view(
+pub(super) async fn read_view(
     exec: &mut Executor,
     source: ShardId,
-    view: &Table,
+    view: &TableName,
 ) -> Result<Option<SourceView>, Failure> {
-    let Table { database, name, .. } = view;
+    let TableName { database, table: name } = view;
     let found = query(exec, source, Names::utf8mb4(), &view_collation_sql(database, name)).await?;
     let Some(collation) = texts(found).concat().pop().flatten() else { return Ok(None) };
-    let columns = query(exec, source, Names::utf8mb4(), &columns_sql(database, name)).await?;
-    let columns = definition(texts(columns), Vec::new()).map(|it| it.columns).unwrap_or_default();
+    let columns = read_columns(exec, source, view).await?;
 
     // MariaDB resolves the view's expressions, which needs the collation that it was created with.
     let names = Names::new("utf8mb4", Some("utf8mb4"), &collation).map_err(internal)?;
@@ -128,11 +129,26 @@ async fn read_view(
     let text = ddl::with_strings_in(exec, source, text, charset).await?;
     let select = expand::of_create(&String::from_utf8_lossy(&text));
     let select = select.ok_or_else(SqlError::table_definition_changed)?;
-    Ok(Some(SourceView { select, columns, collation }))
+    Ok(Some(SourceView {
+        select,
+        columns,
+        collation,
+        clauses: Clauses::of(&text, SqlMode::default()),
+    }))
+}
+
+pub(super) async fn read_columns(
+    exec: &mut Executor,
+    source: ShardId,
+    of: &TableName,
+) -> Result<Vec<Column>, Failure> {
+    let columns =
+        query(exec, source, Names::utf8mb4(), &columns_sql(&of.database, &of.table)).await?;
+    Ok(definition(texts(columns), Vec::new()).map(|it| it.columns).unwrap_or_default())
 }
 
 /// Uses another connection than the transaction's, whose snapshot the query would open on MySQL.
-async fn query(
+pub(super) async fn query(
     exec: &mut Executor,
     source: ShardId,
     names: Names,

@@ -11,11 +11,12 @@ use crate::{
     session::Session,
 };
 use bytes::Bytes;
-use shardline_accounts::visibility::{sees_column, sees_table};
+use shardline_accounts::visibility::{sees_column, sees_routines, sees_table};
 use shardline_model::definer::Definer;
 use shardline_model::reserved_names::is_index_table;
 use shardline_model::{account::AccountName, catalog, details::ROW_ID, privileges::Privileges};
 use shardline_router::lexer::Lexer;
+use shardline_router::named_tables::shown_database;
 use shardline_router::plan::{ShowTarget, TableName};
 use shardline_wire::column::ColumnDefinition;
 use std::collections::BTreeSet;
@@ -37,6 +38,7 @@ impl Session {
         match shown {
             ShowTarget::Triggers => self.show_triggers(sql, &mut table),
             ShowTarget::Tables => hide_internal_tables(&mut table),
+            ShowTarget::OpenTables | ShowTarget::Routines => {}
             ShowTarget::Indexes(name) => self.show_unique(name, &mut table),
             ShowTarget::Columns(name) => self.show_unique_columns(name, &mut table),
             ShowTarget::View(name) => self.show_view_definer(name, &mut table),
@@ -61,34 +63,33 @@ impl Session {
         self.exec.answer_table(&table, protocol, position)
     }
 
-    /// Removes the tables, triggers and columns on which the account has no privilege.
+    /// Removes the objects and columns on which the account has no privilege.
     fn hide_unprivileged(&self, shown: &ShowTarget, sql: &[u8], table: &mut Table) {
         let catalog = self.exec.catalog();
         let rights = self.privileges(&catalog);
-        let name =
-            |row: &Row| String::from_utf8_lossy(row[0].as_deref().unwrap_or_default()).into_owned();
-        match (shown, Lexer::tokenize(sql, self.exec.mode)) {
-            (ShowTarget::Tables | ShowTarget::Triggers, Ok(tokens)) if !rights.is_all() => {
-                let from = (2..5)
-                    .find(|at| tokens.is_keyword(*at, "FROM") || tokens.is_keyword(*at, "IN"));
-                let named = from.and_then(|at| tokens.identifier(at + 1));
-                let database = named.as_deref().or(self.exec.state.database()).unwrap_or_default();
-                if matches!(shown, ShowTarget::Tables) {
-                    table.rows.retain(|row| sees_table(&rights, database, &name(row)));
-                } else if !tokens.is_keyword(1, "CREATE") {
-                    table.rows.retain(|row| {
-                        let of = String::from_utf8_lossy(
-                            row[TRIGGER_TABLE].as_deref().unwrap_or_default(),
-                        );
-                        rights.on(database, Some(&of)).contains(Privileges::TRIGGER)
-                    });
-                }
-            }
-            (ShowTarget::Columns(of), _) if !self.exec.temporary.has(of) => {
-                table.rows.retain(|row| sees_column(&rights, &of.database, &of.table, &name(row)));
-            }
-            _ => {}
+        let Ok(tokens) = Lexer::tokenize(sql, self.exec.mode) else { return };
+        // The privileges for SHOW CREATE have been checked.
+        if rights.is_all() || tokens.is_keyword(1, "CREATE") {
+            return;
         }
+
+        let named = shown_database(&tokens);
+        let database = named.as_deref().or(self.exec.state.database()).unwrap_or_default();
+        table.rows.retain(|row| {
+            let text = |at: usize| String::from_utf8_lossy(row[at].as_deref().unwrap_or_default());
+            match shown {
+                ShowTarget::Tables => sees_table(&rights, database, &text(0)),
+                ShowTarget::OpenTables => sees_table(&rights, &text(0), &text(1)),
+                ShowTarget::Routines => sees_routines(&rights, &text(0)),
+                ShowTarget::Triggers => {
+                    rights.on(database, Some(&text(TRIGGER_TABLE))).contains(Privileges::TRIGGER)
+                }
+                ShowTarget::Columns(of) if !self.exec.temporary.has(of) => {
+                    sees_column(&rights, &of.database, &of.table, &text(0))
+                }
+                _ => true,
+            }
+        });
     }
 
     /// Whether the table has a primary key that Shardline added. Only backups see it.

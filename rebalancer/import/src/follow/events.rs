@@ -1,16 +1,21 @@
 //! Follows the statements that change an event without naming its body or its schedule.
 
 use crate::{
-    definers::user_of,
+    definers::has_definer_of,
     error::Result,
     job::{Job, Name, ObjectKind::Event},
     link::Link,
 };
-use shardline_model::import::Side;
+use shardline_model::{catalog::Catalog, import::Side};
 
 impl Link {
     /// `ALTER EVENT .. ENABLE` and `DISABLE` also assign a definer. The import's own keep it.
-    pub(super) async fn follow_event_status(&mut self, name: &Name, job: &mut Job) -> Result<()> {
+    pub(super) async fn follow_event_status(
+        &mut self,
+        name: &Name,
+        job: &mut Job,
+        catalog: &Catalog,
+    ) -> Result<()> {
         let mut events = self.target.objects(&name.0, Event).await?.into_iter();
         let found = events.find(|(it, _)| it.1.to_lowercase() == name.1.to_lowercase());
         let Some((event, status)) = found.filter(|it| !job.switch.paused_events.contains(&it.0))
@@ -25,9 +30,8 @@ impl Link {
                 self.target.set_event(&event, "DISABLE").await?;
             }
             let wanted = self.origin.listed_object(Event, &event).await?;
-            let wanted = wanted.and_then(|it| user_of(&it, &self.origin));
             let own = self.target.object(Event, &event).await?;
-            if wanted.is_none() || wanted == user_of(&own, &self.target) {
+            if wanted.is_none_or(|it| has_definer_of(&it, &own, &self.origin, catalog, job.id)) {
                 return Ok(());
             }
         }

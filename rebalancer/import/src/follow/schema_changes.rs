@@ -57,7 +57,10 @@ impl Link {
             Effect::Elsewhere => {
                 checkpoint.has_foreign_statements |= tracker.job.settings.follows_only
             }
-            Effect::EventStatus(name) => self.follow_event_status(&name, &mut tracker.job).await?,
+            Effect::EventStatus(name) => {
+                let catalog = tracker.importer.catalog();
+                self.follow_event_status(&name, &mut tracker.job, &catalog).await?;
+            }
             Effect::Objects(kind, names) => {
                 // A later routine of this name must not inherit the privileges on this one.
                 let drops = query.is_some_and(|it| it.starts_with("DROP"));

@@ -129,7 +129,7 @@ impl Pair<'_> {
             // Setting a sequence would count as a client's write there.
             Side::Source => {
                 await_definer(&mut object, origin, meta).await?;
-                definers::restore_recorded(&mut object, origin, job);
+                definers::restore_recorded(&mut object, origin, job, &meta.catalog());
             }
             Side::Cluster => {
                 if let Some(reason) = changed_meaning(origin, target, &object).await? {

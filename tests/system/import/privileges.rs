@@ -1,0 +1,169 @@
+//! While statements pass through, an account has the access that the old server gives it.
+
+use super::cluster;
+use anyhow::{Result, ensure};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use shardline_tests::{
+    UpCluster,
+    import::{ImportCommand, Source},
+    sql,
+};
+
+/// An import of `shop`, whose account can read more than its clients.
+async fn start(setup: &[&str]) -> Result<(Source, UpCluster, ImportCommand)> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+    let common = [
+        "SET GLOBAL log_bin_trust_function_creators = ON",
+        "CREATE DATABASE shop",
+        "CREATE DATABASE staff",
+        "USE shop",
+        "CREATE TABLE secret (id INT PRIMARY KEY)",
+        "INSERT INTO secret VALUES (42)",
+        "CREATE USER clerk IDENTIFIED BY 'a', app IDENTIFIED BY 'a'",
+        "CREATE USER owner ACCOUNT LOCK",
+        "GRANT ALL ON shop.* TO owner",
+        "GRANT SELECT, EXECUTE ON shop.* TO app",
+        "GRANT SELECT, EXECUTE ON staff.* TO migrator",
+    ];
+    source.run(&[&common, setup].concat()).await?;
+    import.ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop"))).await?;
+    Ok((source, cluster, import))
+}
+
+async fn log_in(options: OptsBuilder, user: &str) -> Result<Conn> {
+    sql::connect(options.user(Some(user)).pass(Some("a")).db_name(Some("shop"))).await
+}
+
+/// The rows of a statement, which must have the same outcome as a prepared one.
+async fn outcome(client: &mut Conn, statement: &str) -> Result<Result<Vec<Vec<String>>>> {
+    let rows = sql::rows(client, statement).await;
+    let prepared = client.exec_drop(statement, ()).await;
+    ensure!(prepared.is_ok() == rows.is_ok(), "{statement}: {rows:?}, but {prepared:?}");
+    Ok(rows)
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn privileges_follow_the_sources_definitions_while_the_copy_lags() -> Result<()> {
+        let setup = [
+            "CREATE TABLE wide (id INT PRIMARY KEY)",
+            "CREATE TABLE renamed (id INT PRIMARY KEY, pin INT)",
+            "CREATE TABLE swapped (id INT PRIMARY KEY)",
+            "CREATE TABLE staff.pay (id INT PRIMARY KEY)",
+            "CREATE DEFINER = owner VIEW replaced AS SELECT 1 id",
+            "CREATE DEFINER = owner VIEW defined AS SELECT 1 id",
+            "CREATE DEFINER = owner FUNCTION f() RETURNS INT NO SQL RETURN 1",
+            "GRANT SELECT (id), UPDATE (id) ON wide TO clerk",
+            "GRANT SELECT (id) ON renamed TO clerk",
+            "GRANT SELECT ON swapped TO clerk",
+            "GRANT SELECT, DELETE ON replaced TO clerk",
+            "GRANT SELECT ON defined TO clerk",
+            "GRANT EXECUTE ON shop.* TO clerk",
+            "CREATE USER reader IDENTIFIED BY 'a'",
+            "GRANT SELECT ON shop.* TO reader",
+        ];
+        let (source, cluster, _) = start(&setup).await?;
+        // Each statement, and whether it is allowed after the changes.
+        let cases = [
+            ("clerk", "SELECT id FROM wide", true),
+            ("clerk", "SELECT * FROM wide", false),
+            ("clerk", "SELECT pin FROM wide", false),
+            ("clerk", "UPDATE wide SET pin = 0", false),
+            ("clerk", "SELECT code FROM renamed", false),
+            ("clerk", "SELECT * FROM swapped", false),
+            ("clerk", "SELECT * FROM replaced", false),
+            ("clerk", "DELETE FROM replaced", false),
+            ("clerk", "SELECT * FROM defined", true),
+            ("clerk", "SELECT f()", false),
+            ("clerk", "SET @a = f()", false),
+            ("clerk", "SELECT added()", false),
+            ("clerk", "SELECT outer_call()", false),
+            ("clerk", "SELECT `count`()", false),
+            ("clerk", "SELECT as_owner(), ABS(-1), COUNT(*) FROM defined", true),
+            ("app", "SELECT * FROM replaced", true),
+            ("app", "SELECT outer_call()", true),
+            ("app", "SELECT * FROM of_staff", false),
+            ("app", "SELECT accounts()", false),
+            ("reader", "SELECT as_owner()", false),
+        ];
+        // Fills the proxy's caches.
+        for (user, statement, _) in cases {
+            let _ = log_in(cluster.options(), user).await?.query_drop(statement).await;
+        }
+
+        let invoker = "RETURNS INT READS SQL DATA SQL SECURITY INVOKER RETURN";
+        let changes = [
+            "USE shop",
+            // The copy never gets these changes.
+            "SET sql_log_bin = 0",
+            "ALTER TABLE wide ADD pin INT",
+            "ALTER TABLE renamed CHANGE pin code INT",
+            "DROP TABLE swapped",
+            "CREATE SQL SECURITY INVOKER VIEW swapped AS SELECT id FROM secret",
+            "CREATE OR REPLACE SQL SECURITY INVOKER VIEW replaced AS SELECT id FROM secret",
+            "CREATE OR REPLACE DEFINER = owner VIEW defined AS SELECT id FROM secret",
+            "CREATE SQL SECURITY INVOKER VIEW of_staff AS SELECT id FROM staff.pay",
+            "DROP FUNCTION f",
+            &format!("CREATE FUNCTION f() {invoker} (SELECT id FROM secret)"),
+            &format!("CREATE FUNCTION added() {invoker} (SELECT id FROM secret)"),
+            &format!("CREATE FUNCTION `count`() {invoker} (SELECT id FROM secret)"),
+            &format!("CREATE FUNCTION outer_call() {invoker} added()"),
+            &format!("CREATE FUNCTION accounts() {invoker} (SELECT COUNT(*) FROM mysql.db)"),
+            "CREATE DEFINER = owner FUNCTION as_owner() RETURNS INT READS SQL DATA RETURN added()",
+        ];
+        source.run(&changes).await?;
+        for (user, statement, is_allowed) in cases {
+            let expected =
+                outcome(&mut log_in(source.server.options(), user).await?, statement).await?;
+            assert_eq!(expected.is_ok(), is_allowed, "on the source: {statement}: {expected:?}");
+            let found = outcome(&mut log_in(cluster.options(), user).await?, statement).await?;
+            assert_eq!(found.as_ref().ok(), expected.as_ref().ok(), "{statement}: {found:?}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn lists_show_nothing_that_only_the_imports_account_sees() -> Result<()> {
+        let setup = [
+            "CREATE TABLE t (id INT PRIMARY KEY)",
+            "GRANT SELECT ON t TO clerk",
+            "CREATE DEFINER = owner PROCEDURE own() DO 1",
+            "CREATE PROCEDURE staff.hidden() DO 1",
+            "CREATE DEFINER = owner TRIGGER hidden BEFORE INSERT ON secret FOR EACH ROW DO 1",
+        ];
+        let (source, cluster, import) = start(&setup).await?;
+        let compare = async || {
+            for user in ["clerk", "app"] {
+                for statement in ["SHOW PROCEDURE STATUS WHERE Db <> 'sys'", "SHOW TRIGGERS"] {
+                    let mut names = Vec::new();
+                    for options in [cluster.options(), source.server.options()] {
+                        let rows = sql::rows(&mut log_in(options, user).await?, statement).await?;
+                        names.push(Vec::from_iter(rows.iter().map(|row| row[..2].to_vec())));
+                    }
+                    assert_eq!(names[0], names[1], "{user}: {statement}");
+                }
+            }
+
+            let mut clerk = log_in(cluster.options(), "clerk").await?;
+            sql::run(&mut cluster.connect().await?, &["SELECT * FROM shop.secret"]).await?;
+            for statement in [
+                "SHOW OPEN TABLES",
+                "SELECT * FROM information_schema.user_privileges",
+                "SELECT * FROM information_schema.schema_privileges",
+            ] {
+                let shown = sql::rows(&mut clerk, statement).await?.concat().join(" ");
+                ensure!(
+                    ["secret", "migrator", "owner"].iter().all(|it| !shown.contains(it)),
+                    "{shown}"
+                );
+            }
+            Ok(())
+        };
+
+        compare().await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        compare().await
+    }
+}
