@@ -19,7 +19,7 @@ pub use context::Destination;
 pub use details::{
     Detail, DetailedColumn, derived_with_details, has_builtin_side_effects, with_details,
 };
-pub use digits::{Digits, may_divide, with_digits};
+pub use digits::{Digits, may_divide, may_print_other_digits, with_digits};
 pub use integer_expr::IntegerExpr;
 pub use kind::{Charset, NativeValues, VariableType};
 pub use outline::{Outline, ProgramSql, TransactionControl};

@@ -1,23 +1,21 @@
 //! The state of a running stored procedure: variables, open blocks, cursors and condition handlers.
 //! No I/O: a session runs its statements.
 
+mod conversion;
 mod strings;
+mod substitution;
 
+pub use conversion::{Conversion, Parameter};
 pub use strings::StringSettings;
 
-use crate::value::{DataType, Storage, TypedValue, Value};
+use crate::value::{TypedValue, Value};
 use shardline_backend::TextResult;
 use shardline_error::SqlError;
-use shardline_model::catalog::Catalog;
-use shardline_router::{
-    lexer::push_space,
-    procedure::{Handler, Part, Procedure, SqlTemplate, ValueForm},
-};
+use shardline_router::procedure::{Handler, Procedure, SqlTemplate};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
 };
-use strings::Strings;
 
 /// One call of a procedure.
 pub struct Frame {
@@ -25,6 +23,8 @@ pub struct Frame {
     pub procedure: Arc<Procedure>,
     /// The value of each variable.
     pub values: Vec<TypedValue>,
+    /// How many of the first variables stand for columns of a trigger's row.
+    pub row_columns: usize,
     /// The variables that stand for `JSON` columns of MariaDB.
     pub documents: Vec<usize>,
     /// For each variable, the function that converts values to its declared type.
@@ -40,59 +40,6 @@ pub struct Frame {
     pub cursors: HashMap<usize, TextResult>,
     /// The collation of each column of the cursors that are fetched into records.
     pub field_collations: HashMap<usize, Vec<Option<String>>>,
-}
-
-/// A stored function on all shards that converts a value to its parameter's declared type.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Conversion {
-    /// The function name, qualified with its database.
-    pub function: String,
-    /// The declared type.
-    pub declared: String,
-    /// The SQL mode, which decides how values that do not fit are handled.
-    pub sql_mode: String,
-    /// Whether its argument is the Unix time of a `TIMESTAMP`, rather than a value to store.
-    pub takes_unix_time: bool,
-}
-
-impl Conversion {
-    /// Whether a typed literal means the same as the converted value in every expression.
-    pub fn is_optional(&self) -> bool {
-        const ENDINGS: [&str; 12] = [
-            "int",
-            "integer",
-            "bool",
-            "boolean",
-            "decimal",
-            "numeric",
-            "char",
-            "text",
-            "date",
-            "time",
-            "timestamp",
-            "blob",
-        ];
-        let declared = self.declared.to_ascii_lowercase();
-        let name = declared.split(['(', ' ']).next().unwrap_or_default();
-        ENDINGS.iter().any(|it| name.ends_with(it))
-            && !name.ends_with("point")
-            && !declared.contains("zerofill")
-    }
-
-    /// Returns the statement that creates the function.
-    pub fn create(&self) -> String {
-        let Self { function, declared, .. } = self;
-        let (parameter, body) = if self.takes_unix_time {
-            let convert = "SET STATEMENT time_zone = '+00:00' FOR SELECT FROM_UNIXTIME(v) INTO t";
-            ("DECIMAL(16,6)", format!("BEGIN DECLARE t {declared}; {convert}; RETURN t; END"))
-        } else {
-            (declared.as_str(), "RETURN v".to_owned())
-        };
-        format!(
-            "CREATE FUNCTION IF NOT EXISTS {function}(v {parameter}) RETURNS {declared} \
-             DETERMINISTIC NO SQL SQL SECURITY INVOKER {body}"
-        )
-    }
 }
 
 /// An error or warning raised in a procedure.
@@ -132,6 +79,7 @@ impl Frame {
         Frame {
             procedure,
             values,
+            row_columns: 0,
             documents: Vec::new(),
             conversions: Vec::new(),
             strings: StringSettings::default(),
@@ -149,81 +97,6 @@ impl Frame {
             TypedValue::of_variable(literal, &self.procedure.variables[variable].kind, is_mariadb);
         self.values[variable] =
             if self.documents.contains(&variable) { value.into_document() } else { value };
-    }
-
-    /// Returns `text` as SQL, with the variables' current values substituted.
-    pub fn written(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.substitute(text, catalog, std::iter::empty(), false)
-    }
-
-    /// Like [`Frame::written`], for a statement that may assign variables to columns.
-    pub fn statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.statement_with(text, catalog, false)
-    }
-
-    /// Like [`Frame::statement`], without the conversions that are optional. A variable in the
-    /// select list then has the type of its value.
-    pub fn portable_statement(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
-        self.statement_with(text, catalog, true)
-    }
-
-    fn statement_with(&self, text: &SqlTemplate, catalog: &Catalog, is_portable: bool) -> Vec<u8> {
-        let database = self.strings.database.as_deref();
-        let columns = text.destinations.iter().map(|it| it.as_ref()?.column(catalog, database));
-        self.substitute(
-            text,
-            catalog,
-            columns.map(|column| Some(DataType::of(&column?.column_type).storage())),
-            is_portable,
-        )
-    }
-
-    fn substitute(
-        &self,
-        text: &SqlTemplate,
-        catalog: &Catalog,
-        mut destinations: impl Iterator<Item = Option<Storage>>,
-        is_portable: bool,
-    ) -> Vec<u8> {
-        let strings = Strings::of(self, text, catalog);
-        let mut sql = Vec::new();
-        for part in &text.parts {
-            let (variable, form) = match part {
-                Part::Sql(text) => {
-                    sql.extend_from_slice(text);
-                    continue;
-                }
-                Part::Value(variable, form) => (*variable, *form),
-            };
-            let Some(value) = self.values.get(variable) else { continue };
-            let conversion = self.conversions.get(variable).and_then(Option::as_ref);
-            let is_omitted = is_portable && conversion.is_some_and(Conversion::is_optional);
-            let form = if is_omitted && form == ValueForm::Shown { ValueForm::Typed } else { form };
-            let destination = destinations.next().flatten();
-            let string = strings.sql(variable, form, destination);
-            let text = string.unwrap_or_else(|| match (form, destination) {
-                (ValueForm::Bare | ValueForm::Compared, storage) => storage
-                    .and_then(|it| value.converted(it))
-                    .map_or_else(|| value.bare(), |it| it.sql()),
-                (ValueForm::UnixTime, _) => value.unix_time(),
-                (_, Some(storage)) => value.assigned(storage),
-                (ValueForm::Typed, _) => value.typed(),
-                (ValueForm::Number, _) => value.operand(),
-                (ValueForm::Text, _) => value.assigned(Storage::Text),
-                (ValueForm::Json, _) => value.json_argument(),
-                (ValueForm::Shown, _) => match self.conversions.get(variable) {
-                    Some(Some(Conversion { function, .. })) => {
-                        format!("{function}({})", value.typed())
-                    }
-                    Some(None) | None => value.typed(),
-                },
-                (ValueForm::Sorted, _) => format!("(SELECT {})", value.typed()),
-            });
-            // Spaces separate the value from adjacent tokens.
-            push_space(&mut sql);
-            sql.extend([&text, " "].concat().bytes());
-        }
-        sql
     }
 
     /// Evaluates an integer expression locally. `Some(None)` is NULL; `None` needs a server.

@@ -6,6 +6,8 @@ mod data_type;
 mod instant;
 mod json_type;
 mod literal;
+mod null;
+mod operands;
 mod result_format;
 #[cfg(test)]
 mod tests;
@@ -15,5 +17,6 @@ pub use collation::Collation;
 pub use data_type::{DataType, Storage};
 pub use instant::Instant;
 pub use literal::Value;
+pub(crate) use null::null_like;
 pub use result_format::ResultFormat;
 pub use typed::{TypedValue, kept_by_cursor};

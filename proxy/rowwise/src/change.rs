@@ -4,7 +4,7 @@ use crate::constraints::DUPLICATE;
 use crate::{
     Host, Outcome, Run, TypedValue, Value, old_values,
     row::{Reference, Row, TableInfo},
-    sql::{Expression, after_assignments},
+    sql::{Expression, columns_read},
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -269,34 +269,25 @@ impl<H: Host> Run<'_, H> {
         alias: Option<&str>,
         assignments: &Assignments,
     ) -> Result<Vec<Sql>, H::Failure> {
-        let (mode, mut done) = (self.settings.mode, Vec::<Sql>::new());
+        let names = (&*info.table, alias.unwrap_or(&info.table.name), self.settings.mode);
+        let (mut done, mut unrounded) = (Assignments::new(), Vec::new());
         for (at, value) in assignments {
-            let earlier = assignments.iter().zip(&done).map(|(it, sql)| (it.0, sql.as_slice()));
             let column = &info.table.columns[*at];
-            let sql = match value.is_default() {
-                true => {
-                    self.default_of(&info.table, *at)
-                        .await?
-                        .unwrap_or_else(|| Value::implicit_default(column).into())
-                        .sql
-                }
-                false => after_assignments(
-                    &value.sql,
-                    (&info.table, alias.unwrap_or(&info.table.name)),
-                    earlier,
-                    mode,
-                ),
-            };
-            done.push(sql);
-        }
-        let mut unrounded = Vec::new();
-        for (sql, (at, value)) in done.into_iter().zip(assignments) {
-            let column = &info.table.columns[*at];
-            unrounded.push(if value.value.is_some() {
-                sql
+            let on_old = if value.is_default() {
+                let default = self.default_of(&info.table, *at).await?;
+                default.unwrap_or_else(|| Value::implicit_default(column).into())
+            } else if value.value.is_some() {
+                value.clone()
             } else {
-                self.unrounded(sql, column).await
+                let earlier = |at| done.iter().rfind(|it| it.0 == at).map(|it| it.1.clone());
+                let sql = self.after_assignments(&value.sql, names, earlier, self.ignores).await;
+                Expression { sql, value: None }
+            };
+            unrounded.push(match value.value {
+                Some(_) => on_old.sql.clone(),
+                None => self.unrounded(on_old.sql.clone(), column).await,
             });
+            done.push((*at, on_old));
         }
         Ok(unrounded)
     }
@@ -364,8 +355,7 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Outcome, H::Failure> {
         let mode = self.settings.mode;
         let mut used = info.used(true, RowEvent::Update);
-        let generates =
-            mode.is_mariadb() && used.iter().any(|at| info.table.columns[*at].generated);
+        let generates = used.iter().any(|at| info.table.columns[*at].generated);
         for at in 0..assignments.len() {
             let reads_generated = old_values::are_read(&info.table, &assignments[at].1.sql, mode);
             if !(self.settings.calls_functions || generates || reads_generated) {
@@ -485,24 +475,40 @@ impl<H: Host> Run<'_, H> {
         let is_open = |it: &(usize, Expression)| {
             wanted.contains(&it.0) && it.1.value.is_none() && !is_kept(it)
         };
-        if assignments.iter().any(is_open) {
-            let on_old = self
-                .on_old_row(info, alias, assignments)
-                .await?
-                .into_iter()
-                .zip(assignments.iter());
-            let open: Vec<Sql> = on_old.filter(|(_, it)| is_open(it)).map(|it| it.0).collect();
+        let open = Vec::from_iter((0..assignments.len()).filter(|at| is_open(&assignments[*at])));
+
+        // What they read is evaluated first, and only once: it may be random.
+        let (names, mut inputs) =
+            ((&*info.table, alias.unwrap_or(&info.table.name)), BTreeSet::new());
+        for at in (0..assignments.len()).rev() {
+            if !open.contains(&at) && !inputs.contains(&at) {
+                continue;
+            }
+            for column in columns_read(&assignments[at].1.sql, names, self.settings.mode) {
+                let latest = assignments[..at].iter().rposition(|it| it.0 == column);
+                inputs.extend(latest.filter(|it| {
+                    assignments[*it].1.value.is_none() && !is_kept(&assignments[*it])
+                }));
+            }
+        }
+        let rest = Vec::from_iter(open.into_iter().filter(|at| !inputs.contains(at)));
+        for places in
+            inputs.into_iter().map(|at| vec![at]).chain([rest]).filter(|it| !it.is_empty())
+        {
+            let on_old = self.on_old_row(info, alias, assignments).await?;
+            let expressions = Vec::from_iter(places.iter().map(|at| on_old[*at].clone()));
             let from = format!(
                 " FROM {} WHERE {}{} FOR UPDATE",
                 reference(info, alias),
                 info.locate(&[old]),
                 info.limit()
             );
-            let values = self.evaluate(&open, &from).await?;
-            for (assignment, value) in assignments.iter_mut().filter(|it| is_open(it)).zip(values) {
-                assignment.1 = value.assigned_to(&info.table.columns[assignment.0]).into();
+            for (at, value) in places.into_iter().zip(self.evaluate(&expressions, &from).await?) {
+                assignments[at].1 =
+                    value.assigned_to(&info.table.columns[assignments[at].0]).into();
             }
         }
+
         let mut new = old.clone();
         for (at, value) in assignments.iter().filter(|it| !is_kept(it)) {
             new[*at].clone_from(&value.value);

@@ -5,7 +5,6 @@ use crate::{Host, Run, Value, sql::Expression};
 use shardline_model::{
     catalog::{Column, Table},
     details::{ROW_ID, ROW_ID_DEFAULT},
-    sql::quote_identifier,
 };
 use shardline_programs::value::TypedValue;
 use shardline_router::lexer::SqlMode;
@@ -42,25 +41,6 @@ impl<H: Host> Run<'_, H> {
         // MySQL prints literal defaults without quotes.
         let is_sql = mode.is_mariadb() || is_clock(column, printed);
         Ok(Some(if is_sql { parse(printed, mode) } else { Value::Text(printed.to_owned()).into() }))
-    }
-
-    /// Gives their literal defaults to the omitted columns that the default at `at` reads.
-    pub(crate) async fn fill_inputs_of_default(
-        &mut self,
-        table: &Table,
-        row: &mut [Option<Expression>],
-        at: usize,
-    ) -> Result<(), H::Failure> {
-        let Some(default) = row[at].as_ref().filter(|it| it.value.is_none()) else { return Ok(()) };
-        let sql = String::from_utf8_lossy(&default.sql).into_owned();
-        for (other, column) in table.columns.iter().enumerate() {
-            let has_default = !column.generated && table.auto_increment != Some(other);
-            if row[other].is_none() && has_default && sql.contains(&quote_identifier(&column.name))
-            {
-                row[other] = self.default_of(table, other).await?.filter(|it| it.value.is_some());
-            }
-        }
-        Ok(())
     }
 
     /// Returns the members that a number selects, if a variable cannot have the column's type.

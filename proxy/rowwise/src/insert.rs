@@ -4,9 +4,9 @@
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
     constraints::{DUPLICATE, is_violation},
-    row::{Row, TableInfo, key_of, positions},
+    row::{Row, TableInfo},
     source_columns::SourceColumns,
-    sql::{Expression, after_assignments, with_new_row},
+    sql::{Expression, with_new_row},
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -18,10 +18,7 @@ use shardline_router::shared_locks::with_shared_locks;
 use shardline_router::write_statement::{Insert, Sql};
 
 /// The expression for each column of a new row; `None` for its default.
-type NewRow = Vec<Option<Expression>>;
-
-/// The columns of a unique key, each with its prefix length or 0.
-type UniqueKey = Vec<(usize, u32)>;
+pub(crate) type NewRow = Vec<Option<Expression>>;
 
 impl Outcome {
     /// Adds the response to further rows of an INSERT. `is_generated` says that it generated an id.
@@ -85,6 +82,14 @@ impl<H: Host> Run<'_, H> {
         Ok(total)
     }
 
+    /// Reads and locks the rows of an INSERT .. SELECT.
+    pub(crate) async fn read_source(
+        &mut self,
+        query: &[u8],
+    ) -> Result<Vec<Vec<TypedValue>>, H::Failure> {
+        self.query_new_values(&with_shared_locks(query, self.settings.mode, None)).await
+    }
+
     /// Inserts at least one row, and adds the response to `total`.
     async fn insert_rows(
         &mut self,
@@ -93,6 +98,9 @@ impl<H: Host> Run<'_, H> {
         rows: &mut [NewRow],
         total: &mut Outcome,
     ) -> Result<(), H::Failure> {
+        for row in rows.iter_mut() {
+            self.evaluate_in_order(insert, row).await?;
+        }
         if let Some(outcome) = self.insert_together(insert, info, rows).await? {
             let is_generated =
                 outcome.affected == rows.len() as u64 && self.generates_id(info, &rows[0]);
@@ -112,26 +120,29 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Replaces the expressions and defaults for some columns by their values.
-    async fn resolve(
+    pub(crate) async fn resolve(
         &mut self,
         insert: &Insert,
         rows: &mut [NewRow],
         columns: &[usize],
     ) -> Result<(), H::Failure> {
-        let (table, mode) = (&insert.table, self.settings.mode);
+        let table = &*insert.table;
         let (mut places, mut expressions) = (Vec::new(), Vec::new());
+        let columns = columns.iter().copied().filter(|at| !table.columns[*at].generated);
         for (number, row) in rows.iter_mut().enumerate() {
-            for at in columns.iter().copied().filter(|at| !table.columns[*at].generated) {
+            for at in columns.clone() {
                 if row[at].is_none() && table.auto_increment != Some(at) {
                     row[at] = self.default_of(table, at).await?;
-                    self.fill_inputs_of_default(table, row, at).await?;
                 }
+                self.resolve_inputs(insert, row, at).await?;
+            }
+            for at in columns.clone() {
                 let Some(open) = row[at].as_ref().filter(|it| it.value.is_none()) else { continue };
                 if places.last() != Some(&(number, at)) {
-                    let others = row.iter().enumerate().filter(|(other, _)| *other != at);
-                    let others =
-                        others.filter_map(|(other, it)| Some((other, it.as_ref()?.sql.as_slice())));
-                    let sql = after_assignments(&open.sql, (table, &table.name), others, mode);
+                    let names = (table, table.name.as_str(), self.settings.mode);
+                    let sql = self
+                        .after_assignments(&open.sql, names, |it| row[it].clone(), self.ignores)
+                        .await;
                     expressions.push(self.unrounded(sql, &table.columns[at]).await);
                     places.push((number, at));
                 }
@@ -162,7 +173,7 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Returns the values that are known of a new row.
-    fn known(&self, info: &TableInfo, row: &NewRow) -> Row {
+    pub(crate) fn known(&self, info: &TableInfo, row: &NewRow) -> Row {
         let is_generated = self.generates_id(info, row);
         let value = |(at, value): (usize, &Option<Expression>)| {
             let is_open = info.table.columns[at].generated
@@ -348,9 +359,12 @@ impl<H: Host> Run<'_, H> {
         if let Some(id) = info.table.auto_increment.filter(|_| self.settings.mode.is_mariadb()) {
             new[id] = row[id].as_ref().and_then(|it| it.value.clone());
         }
-        for (value, column) in new.iter_mut().zip(&info.table.columns).filter(|it| !it.1.generated)
-        {
-            value.get_or_insert_with(|| Value::implicit_default(column));
+        for (at, column) in info.table.columns.iter().enumerate().filter(|it| !it.1.generated) {
+            let is_null =
+                info.table.auto_increment != Some(at) && self.settings.mode.shows_omitted_as_null();
+            new[at].get_or_insert_with(|| {
+                if is_null { Value::Null } else { Value::implicit_default(column) }
+            });
         }
         if info.used(true, RowEvent::Insert).iter().any(|at| info.table.columns[*at].generated) {
             self.generate(info, &mut new).await?;
@@ -396,167 +410,10 @@ impl<H: Host> Run<'_, H> {
         self.check_new(info, &[&checked], None).await?;
         Ok((outcome, Some(new)))
     }
-
-    /// Returns the table's unique keys, the primary key first.
-    fn unique_keys(&self, info: &TableInfo) -> Vec<UniqueKey> {
-        let table = &info.table;
-        let prefixes = table.details.iter().flat_map(|it| &it.constraints.prefixes);
-        let local = table.unique_keys.iter().map(|key| {
-            let lengths = prefixes
-                .clone()
-                .find(|(name, _)| *name == key.name)
-                .into_iter()
-                .flat_map(|it| &it.1);
-            positions(table, &key.columns)
-                .into_iter()
-                .zip(lengths.copied().chain(std::iter::repeat(0)))
-                .collect()
-        });
-        let global =
-            self.catalog.unique_global_indexes(table.id).filter(|index| !index.is_primary());
-        let global = global.map(|index| {
-            positions(table, &index.columns)
-                .into_iter()
-                .zip((0..).map(|at| index.part(at).prefix()))
-                .collect()
-        });
-        local.chain(global).collect()
-    }
-
-    /// Locks the first existing row that has one of the new row's unique keys. Locking a key that
-    /// does not exist would lock its gap, so only a retry locks without looking first.
-    async fn conflict(
-        &mut self,
-        info: &TableInfo,
-        keys: &[UniqueKey],
-        row: &NewRow,
-        is_retry: bool,
-    ) -> Result<Option<Row>, H::Failure> {
-        for condition in self.key_conditions(info, keys, row).await? {
-            if (is_retry || !self.read(info, &condition, "").await?.is_empty())
-                && let Some(old) = self.read(info, &condition, " FOR UPDATE").await?.pop()
-            {
-                return Ok(Some(old));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Returns the condition for each unique key in which the new row has no NULL.
-    async fn key_conditions(
-        &mut self,
-        info: &TableInfo,
-        keys: &[UniqueKey],
-        row: &NewRow,
-    ) -> Result<Vec<String>, H::Failure> {
-        let mut known = self.known(info, row);
-        if keys.iter().flatten().any(|part| info.table.columns[part.0].generated) {
-            self.generate(info, &mut known).await?;
-        }
-        let mut conditions = Vec::new();
-        for key in keys {
-            let columns: Vec<usize> = key.iter().map(|part| part.0).collect();
-            self.convert(info, &mut known, &columns).await?;
-            let Some(values) = key_of(&known, &columns) else { continue };
-            let equal = key.iter().zip(values).map(|((at, prefix), value)| match prefix {
-                0 => format!("{}={}", info.quoted(*at), value.sql()),
-                _ => format!("LEFT({},{prefix})=LEFT({},{prefix})", info.quoted(*at), value.sql()),
-            });
-            conditions.push(equal.collect::<Vec<_>>().join(" AND "));
-        }
-        Ok(conditions)
-    }
-
-    /// Returns conditions for the rows that an upsert may change, without writing any. `None` if
-    /// only running it would tell.
-    pub(crate) async fn upserted_rows(
-        &mut self,
-        insert: &Insert,
-    ) -> Result<Option<Vec<String>>, H::Failure> {
-        let info = self.info(&insert.table);
-        let mode = self.settings.mode;
-        let keys = self.unique_keys(&info);
-        let mut columns = Vec::from_iter(keys.iter().flatten().map(|part| part.0));
-        if columns.iter().any(|at| info.table.columns[*at].generated) {
-            columns = (0..info.table.columns.len()).collect();
-        }
-        columns.sort_unstable();
-        if insert.has_side_effects
-            || info.used(true, RowEvent::Insert).iter().any(|at| columns.contains(at))
-        {
-            return Ok(None);
-        }
-
-        let mut rows = match &insert.query {
-            Some(query) => {
-                let rows = self.read_source(query).await?.into_iter().map(Vec::into_iter);
-                new_rows(insert, rows, |value, column| value.assigned_to(column).into())?
-            }
-            None => {
-                let rows = insert.rows.iter().map(|row| row.iter());
-                new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?
-            }
-        };
-        self.resolve(insert, &mut rows, &columns).await?;
-        let mut conditions = Vec::new();
-        for row in &rows {
-            conditions.extend(self.key_conditions(&info, &keys, row).await?);
-        }
-        Ok(Some(conditions))
-    }
-
-    /// Reads and locks the rows of an INSERT .. SELECT.
-    async fn read_source(&mut self, query: &[u8]) -> Result<Vec<Vec<TypedValue>>, H::Failure> {
-        self.query_new_values(&with_shared_locks(query, self.settings.mode, None)).await
-    }
-
-    /// Runs ON DUPLICATE KEY UPDATE on an existing row.
-    async fn update_duplicate(
-        &mut self,
-        insert: &Insert,
-        info: &TableInfo,
-        old: &Row,
-        row: &NewRow,
-    ) -> Result<Outcome, H::Failure> {
-        let (mode, names) =
-            (self.settings.mode, (info.table.as_ref(), insert.row_alias.as_deref()));
-        let mut new = self.known(info, row);
-        let given: Vec<usize> = (0..new.len())
-            .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
-            .collect();
-        self.convert(info, &mut new, &given).await?;
-        let value =
-            |at: usize| new[at].as_ref().map_or_else(|| "NULL".to_owned(), Value::sql).into_bytes();
-        let assignments = insert.on_duplicate.iter().map(|(at, sql)| {
-            (
-                *at,
-                Expression::for_column(
-                    &with_new_row(sql, names, mode, value),
-                    &info.table.columns[*at],
-                    mode,
-                ),
-            )
-        });
-        let done = self.update(info, (None, false), old, assignments.collect()).await?;
-        self.return_row(info, Some(old)).await?;
-        let changed = done.counts.unwrap_or_default().1;
-        let id = info
-            .table
-            .auto_increment
-            .and_then(|id| old[id].as_ref()?.integer())
-            .filter(|_| changed > 0);
-        let insert_id = done.last_insert_id.or(id.map(|id| id as u64)).unwrap_or(0);
-        Ok(Outcome {
-            affected: done.affected + changed,
-            insert_id,
-            counts: Some((1, done.affected)),
-            ..done
-        })
-    }
 }
 
 /// Assigns each row's values to the statement's columns.
-fn new_rows<V: ExactSizeIterator>(
+pub(crate) fn new_rows<V: ExactSizeIterator>(
     insert: &Insert,
     rows: impl Iterator<Item = V>,
     assign: impl Fn(V::Item, &Column) -> Expression,

@@ -8,6 +8,7 @@
 //! A row is always written before its constraints are checked, and checks are locking reads. Of two
 //! conflicting writers, at least one therefore waits for the other and then sees its row.
 
+mod assigned_columns;
 pub mod calls;
 mod cascaded_values;
 mod change;
@@ -25,6 +26,7 @@ mod source_columns;
 mod sql;
 pub mod trigger;
 mod update_time;
+mod upsert;
 
 pub use constraints::no_parent;
 pub use exact_columns::ExactColumn;

@@ -4,7 +4,7 @@ use crate::{Host, Run, TypedValue};
 use shardline_model::catalog::Column;
 use shardline_programs::value::DataType;
 use shardline_router::{
-    procedure::{Digits, may_divide, with_digits},
+    procedure::{Digits, may_print_other_digits, with_digits},
     write_statement::{Insert, Sql},
 };
 
@@ -21,7 +21,7 @@ impl<H: Host> Run<'_, H> {
     async fn digits_for(&mut self, column: &Column, sql: &[u8]) -> Digits {
         if is_numeric(column) {
             Digits::All
-        } else if DataType::of(&column.column_type).is_string() && may_divide(sql) {
+        } else if DataType::of(&column.column_type).is_string() && may_print_other_digits(sql) {
             Digits::StoredBy(self.host.conversion(column, self.ignores).await)
         } else {
             Digits::Printed

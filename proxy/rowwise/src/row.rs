@@ -1,7 +1,6 @@
 //! Reading and identifying the rows of a table.
 
 use crate::old_values::is_filtered_by_generated_key;
-use crate::sql::after_assignments;
 use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
@@ -419,15 +418,25 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(), H::Failure> {
         let table = &info.table;
         let mode = SqlMode { no_backslash_escapes: false, utf8: true, ..self.settings.mode };
-        self.convert(info, row, &(0..table.columns.len()).collect::<Vec<_>>()).await?;
+        // A BEFORE trigger sees NULL even in a NOT NULL column.
+        let given = Vec::from_iter((0..row.len()).filter(|at| row[*at] != Some(Value::Null)));
+        self.convert(info, row, &given).await?;
         for (name, expression) in table.details.iter().flat_map(|it| &it.constraints.generated) {
             let Some(at) = table.column_index(name) else { continue };
-            let values: Vec<String> = row
-                .iter()
-                .map(|value| value.as_ref().map_or(&Value::Null, Value::printed).sql())
-                .collect();
-            let values = values.iter().map(String::as_bytes).enumerate();
-            let sql = after_assignments(expression.as_bytes(), (table, &table.name), values, mode);
+            let value = |at: usize| {
+                Some(
+                    match row[at].as_ref().map(Value::printed) {
+                        Some(Value::Null) if !table.columns[at].nullable => {
+                            Value::implicit_default(&table.columns[at])
+                        }
+                        value => value.cloned().unwrap_or(Value::Null),
+                    }
+                    .into(),
+                )
+            };
+            let sql = self
+                .after_assignments(expression.as_bytes(), (table, &table.name, mode), value, true)
+                .await;
             // A BEFORE trigger may yet replace a divisor of zero.
             let sql = [b"SELECT ", &self.unrounded(sql, &table.columns[at]).await[..]].concat();
             let value = self.host.query_exactly(&sql).await?.into_iter().flatten().next();

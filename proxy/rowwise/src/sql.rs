@@ -7,6 +7,7 @@ use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::Sql,
 };
+use std::collections::BTreeSet;
 
 /// An expression that is assigned to a column.
 #[derive(Clone, Debug)]
@@ -64,30 +65,86 @@ pub(crate) fn substitute(
     text
 }
 
-/// Replaces the columns that earlier assignments of the statement set by their expressions, so that
-/// the expression can be evaluated on the old row. Subqueries stay as they are.
-pub(crate) fn after_assignments<'e>(
+/// The reserved words that an operand can follow.
+const BEFORE_OPERANDS: &str = "AND OR XOR NOT DIV MOD BETWEEN LIKE REGEXP RLIKE ESCAPE CASE WHEN THEN ELSE \
+     INTERVAL BINARY FROM FOR IN LEADING TRAILING BOTH";
+/// The functions whose first argument is a keyword.
+const WITH_UNIT: &str = "EXTRACT TIMESTAMPADD TIMESTAMPDIFF GET_FORMAT";
+
+/// Whether the word at `at` is a type or a unit, as in `DATE '..'`, `AS DATE` or `INTERVAL 1 DAY`.
+fn is_syntax(tokens: &Tokens<'_>, at: usize) -> bool {
+    use TokenKind as Kind;
+    let before = at.wrapping_sub(1);
+    let is_any = |at: usize, words: &str| words.split(' ').any(|it| tokens.is_keyword(at, it));
+    let is_converted = |open: usize| {
+        is_any(open.wrapping_sub(1), "CONVERT") && open + parenthesized(tokens, open) > at
+    };
+    tokens.kind(at + 1) == Some(Kind::String)
+        || match tokens.kind(before) {
+            Some(Kind::Word) => !is_any(before, BEFORE_OPERANDS),
+            Some(Kind::LeftParen) => is_any(at.wrapping_sub(2), WITH_UNIT),
+            Some(Kind::Comma) => {
+                let mut opens = (0..at).filter(|it| tokens.kind(*it) == Some(Kind::LeftParen));
+                opens
+                    .rfind(|open| open + parenthesized(tokens, *open) > at)
+                    .is_some_and(is_converted)
+            }
+            Some(
+                Kind::RightParen
+                | Kind::QuotedIdentifier
+                | Kind::String
+                | Kind::Integer
+                | Kind::Decimal
+                | Kind::Float
+                | Kind::UserVariable
+                | Kind::SystemVariable,
+            ) => true,
+            _ => false,
+        }
+}
+
+/// Replaces the columns of `table` in an expression, where `replace` returns SQL for one. Subqueries
+/// stay as they are.
+pub(crate) fn with_columns(
     sql: &[u8],
     (table, alias): (&Table, &str),
-    earlier: impl DoubleEndedIterator<Item = (usize, &'e [u8])> + Clone,
     mode: SqlMode,
+    mut replace: impl FnMut(usize) -> Option<Sql>,
 ) -> Sql {
     substitute(sql, mode, |tokens, at| {
         if tokens.kind(at) == Some(TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT") {
             return Some((parenthesized(tokens, at), None));
         }
-        let is_qualified = tokens.kind(at + 1) == Some(TokenKind::Dot);
-        let count = if is_qualified { 3 } else { 1 };
-        if is_qualified && tokens.identifier(at)? != alias {
+        // The argument of DEFAULT() and VALUES() is no value.
+        if ["DEFAULT", "VALUES", "VALUE"].iter().any(|it| tokens.is_keyword(at, it))
+            && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
+        {
+            return Some((1 + parenthesized(tokens, at + 1), None));
+        }
+        let qualifiers =
+            (0..2).take_while(|it| tokens.kind(at + 2 * it + 1) == Some(TokenKind::Dot));
+        let count = 1 + 2 * qualifiers.count();
+        if count > 1 && tokens.identifier(at + count - 3)? != alias {
             return Some((count, None));
         }
         let name = tokens
             .identifier(at + count - 1)
             .filter(|_| tokens.kind(at + count) != Some(TokenKind::LeftParen))?;
         let column = table.column_index(&name)?;
-        let found = earlier.clone().rfind(|(assigned, _)| *assigned == column);
-        Some((count, found.map(|(_, sql)| [b"(", sql, b")"].concat())))
+        let is_keyword =
+            count == 1 && tokens.kind(at) == Some(TokenKind::Word) && is_syntax(tokens, at);
+        Some((count, (!is_keyword).then(|| replace(column)).flatten()))
     })
+}
+
+/// Returns the columns of `table` that an expression reads outside subqueries.
+pub(crate) fn columns_read(sql: &[u8], names: (&Table, &str), mode: SqlMode) -> BTreeSet<usize> {
+    let mut read = BTreeSet::new();
+    with_columns(sql, names, mode, |column| {
+        read.insert(column);
+        None
+    });
+    read
 }
 
 /// Replaces `VALUES(column)` and `alias.column` in an ON DUPLICATE KEY UPDATE expression.

@@ -68,6 +68,12 @@ impl SqlMode {
         self.server_version >= 100_000
     }
 
+    /// Whether a BEFORE INSERT trigger sees NULL in an omitted `NOT NULL` column without a default.
+    pub fn shows_omitted_as_null(self) -> bool {
+        let version = self.server_version;
+        !matches!(version, 100_000..100_621 | 100_700..101_111 | 110_000..110_405 | 110_500..110_702)
+    }
+
     /// Parses a value such as `ANSI_QUOTES,STRICT_TRANS_TABLES`, ignoring irrelevant modes.
     pub fn parse(text: &str) -> Result<Self, SqlModeError> {
         let mut mode = Self::default();

@@ -3,9 +3,9 @@
 use super::ValueForm;
 use shardline_model::catalog::{Catalog, Column};
 use sqlparser::ast::{
-    Assignment, AssignmentTarget, BinaryOperator, DataType, Expr, FunctionArg, FunctionArgExpr,
-    FunctionArguments, InTarget, Insert, ObjectName, OnInsert, SelectItem, SetExpr, Statement,
-    TableFactor, TableObject, UnaryOperator, Value,
+    Assignment, AssignmentTarget, BinaryOperator, DataType, Expr, Function, FunctionArg,
+    FunctionArgExpr, FunctionArguments, InTarget, Insert, ObjectName, OnInsert, SelectItem,
+    SetExpr, Statement, TableFactor, TableObject, UnaryOperator, Value,
 };
 
 /// Functions whose arguments are all strings, and those whose first argument is one.
@@ -13,11 +13,12 @@ const OF_STRINGS: &str = "CONCAT CONCAT_WS GROUP_CONCAT REPLACE INSTR STRCMP FIN
 const OF_STRING: &str = "ASCII ORD LENGTH CHAR_LENGTH LEFT RIGHT MID LPAD RPAD REVERSE REPEAT UPPER LOWER \
      SUBSTRING_INDEX QUOTE MD5 SHA1 SHA2 CRC32 TO_BASE64";
 /// Functions whose first argument is a number.
-const OF_NUMBER: &str =
-    "ABS SIGN ROUND TRUNCATE MOD POW POWER SQRT ELT MAKE_SET EXPORT_SET BIT_COUNT SUM AVG";
+const OF_NUMBER: &str = "ABS SIGN ROUND TRUNCATE MOD POW POWER SQRT ELT MAKE_SET EXPORT_SET BIT_COUNT SUM AVG FORMAT IF";
 /// Functions that nest a JSON argument, but quote a string.
-const OF_JSON: &str =
-    "JSON_OBJECT JSON_ARRAY JSON_SET JSON_INSERT JSON_REPLACE JSON_ARRAY_APPEND JSON_ARRAY_INSERT";
+const OF_JSON: &str = "JSON_SET JSON_INSERT JSON_REPLACE JSON_ARRAY_APPEND JSON_ARRAY_INSERT";
+const OF_NEW_JSON: &str = "JSON_OBJECT JSON_ARRAY JSON_OBJECTAGG JSON_ARRAYAGG";
+/// Functions that return one of their arguments.
+const CHOOSING: &str = "IF IFNULL NVL COALESCE NULLIF GREATEST LEAST";
 
 /// The column that a value is assigned to, or compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,7 +136,10 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
         Expr::BinaryOp { left, op, right } => {
             let is_arithmetic = matches!(
                 op,
-                Op::Plus
+                Op::And
+                    | Op::Or
+                    | Op::Xor
+                    | Op::Plus
                     | Op::Minus
                     | Op::Multiply
                     | Op::Divide
@@ -150,9 +154,14 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
             (is_arithmetic || is_number(left) || is_number(right))
                 .then(|| (vec![&**left, right], ValueForm::Number))?
         }
-        Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::BitwiseNot, expr } => {
-            (vec![expr], ValueForm::Number)
+        Expr::UnaryOp {
+            op: UnaryOperator::Minus | UnaryOperator::BitwiseNot | UnaryOperator::Not,
+            expr,
         }
+        | Expr::IsTrue(expr)
+        | Expr::IsNotTrue(expr)
+        | Expr::IsFalse(expr)
+        | Expr::IsNotFalse(expr) => (vec![expr], ValueForm::Number),
         Expr::In { expr, target: InTarget::List(list), .. } if list.iter().all(is_number) => {
             (vec![expr], ValueForm::Number)
         }
@@ -176,23 +185,45 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
         },
         Expr::Like { expr, .. } | Expr::Substring { expr, .. } => (vec![expr], ValueForm::Text),
         Expr::Function(call) => {
-            let FunctionArguments::List(list) = &call.args else { return None };
             let name = call.name.to_string().to_ascii_uppercase();
             let known = [
                 (OF_STRINGS, usize::MAX, ValueForm::Text),
                 (OF_STRING, 1, ValueForm::Text),
                 (OF_NUMBER, 1, ValueForm::Number),
                 (OF_JSON, usize::MAX, ValueForm::Json),
+                (OF_NEW_JSON, usize::MAX, ValueForm::NewJson),
             ];
             let (_, count, form) =
                 known.into_iter().find(|(names, ..)| names.split(' ').any(|it| it == name))?;
-            let arguments = list.args.iter().take(count).filter_map(|argument| match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
-                _ => None,
-            });
-            let keys = usize::from(name == "JSON_OBJECT");
-            (arguments.skip(keys).step_by(keys + 1).collect(), form)
+            let keys = usize::from(name.starts_with("JSON_OBJECT"));
+            (arguments(call).take(count).skip(keys).step_by(keys + 1).collect(), form)
         }
         _ => return None,
+    })
+}
+
+/// Returns the operands of which an expression returns one.
+pub(super) fn results(expr: &Expr) -> Vec<&Expr> {
+    match expr {
+        Expr::Case { conditions, else_result, .. } => {
+            conditions.iter().map(|it| &it.result).chain(else_result.as_deref()).collect()
+        }
+        Expr::Function(call) => {
+            let name = call.name.to_string();
+            let chooses = CHOOSING.split(' ').any(|it| it.eq_ignore_ascii_case(&name));
+            arguments(call).filter(|_| chooses).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn arguments(call: &Function) -> impl Iterator<Item = &Expr> {
+    let list = match &call.args {
+        FunctionArguments::List(list) => list.args.as_slice(),
+        _ => &[],
+    };
+    list.iter().filter_map(|argument| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+        _ => None,
     })
 }

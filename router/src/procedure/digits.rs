@@ -26,6 +26,20 @@ pub fn may_divide(sql: &[u8]) -> bool {
     sql.contains(&b'/') || sql.windows(3).any(|it| it.eq_ignore_ascii_case(b"AVG"))
 }
 
+/// The words that begin an expression that returns one of its operands. A result pads that number to
+/// the largest scale among them, but a string is assigned its own digits.
+const CHOICES: [&str; 7] = ["CASE", "COALESCE", "GREATEST", "IF", "IFNULL", "LEAST", "NULLIF"];
+
+/// Whether a string may be assigned other digits of an expression, or of a query's only item, than a
+/// result has. It is cheap, and may be true if not.
+pub fn may_print_other_digits(sql: &[u8]) -> bool {
+    let mut words = sql.split(|it| !it.is_ascii_alphabetic()).filter(|it| !it.is_empty());
+    let first = words.find(|it| !it.eq_ignore_ascii_case(b"SELECT")).unwrap_or_default();
+    may_divide(sql)
+        || (CHOICES.iter().any(|it| first.eq_ignore_ascii_case(it.as_bytes()))
+            && sql.iter().any(u8::is_ascii_digit))
+}
+
 /// Rewrites a query to return all decimals; None if that changes nothing. `wanted` has an entry for
 /// each column of the result.
 pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: &[Digits]) -> Option<Vec<u8>> {
@@ -35,7 +49,8 @@ pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: &[Digits]) -> Option<Vec<u
     let is_bits = |at: usize| pieces.is(at, TokenKind::Hex) || pieces.is(at, TokenKind::Bit);
     let is_bare_bits =
         |at: usize| is_bits(at) && !pieces.is(at.wrapping_sub(1), TokenKind::Introducer);
-    (0..pieces.len()).find(|at| divides(*at) || is_bare_bits(*at))?;
+    let chooses = |at: usize| pieces.is_any_word(at, &CHOICES);
+    (0..pieces.len()).find(|at| divides(*at) || is_bare_bits(*at) || chooses(*at))?;
     let nameless = naming::unaliased_items(&pieces, Some(&parse::parse(&pieces).ok()?.statement));
     let all = shape::of(&pieces)?.items;
     let has_star =
@@ -60,7 +75,7 @@ pub fn with_digits(sql: &[u8], mode: SqlMode, wanted: &[Digits]) -> Option<Vec<u
             Some(Digits::All) if is_quotient || (value.len() == 1 && is_bits(value.start)) => {
                 (b"(".to_vec(), [b")", ALL_DIGITS].concat())
             }
-            Some(Digits::StoredBy(function)) if is_quotient => {
+            Some(Digits::StoredBy(function)) if is_quotient || chooses(value.start) => {
                 (format!(" {function}(").into_bytes(), b")".to_vec())
             }
             _ => continue,

@@ -55,6 +55,8 @@ pub enum Charset {
     Database,
     /// The binary collation of the database's character set.
     DatabaseBinary,
+    /// The default collation of the database's character set.
+    DatabaseDefault,
     /// Specified in the declaration.
     Written {
         /// The character set, if specified.
@@ -170,7 +172,7 @@ impl VariableType {
         }
         let (mut unsigned, mut is_binary, mut is_abbreviated) = (false, false, synonym.is_some());
         let (mut charset, mut collation) = (synonym.and_then(|it| it.2).map(str::to_owned), None);
-        let attributes = cursor.index;
+        let (attributes, mut has_default_collation) = (cursor.index, false);
         while !matches!(cursor.kind(), None | Some(Comma | Semicolon | RightParen))
             && !ends.iter().any(|end| cursor.is(end))
         {
@@ -178,6 +180,8 @@ impl VariableType {
                 unsigned = true;
             } else if cursor.accept_any(&["CHARACTER SET", "CHAR SET", "CHARSET"]) {
                 charset = cursor.name_or_string();
+            } else if cursor.accept("COLLATE DEFAULT") {
+                (has_default_collation, is_abbreviated) = (true, true);
             } else if cursor.accept("COLLATE") {
                 collation = cursor.name_or_string();
             } else if cursor.accept("BINARY") {
@@ -262,6 +266,7 @@ impl VariableType {
             (true, false) if is_binary && cursor.tokens.mode.is_mariadb() => {
                 Charset::DatabaseBinary
             }
+            (true, false) if has_default_collation => Charset::DatabaseDefault,
             (true, false) => Charset::Database,
             (true, true) => Charset::Written { charset, collation },
         };

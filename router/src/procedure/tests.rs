@@ -13,7 +13,12 @@ fn shown(text: &SqlTemplate) -> String {
         Part::Value(variable, ValueForm::Bare | ValueForm::Compared) => format!("<{variable}>"),
         Part::Value(
             variable,
-            ValueForm::Typed | ValueForm::Number | ValueForm::Text | ValueForm::Json,
+            ValueForm::Typed
+            | ValueForm::Aggregated
+            | ValueForm::Number
+            | ValueForm::Text
+            | ValueForm::Json
+            | ValueForm::NewJson,
         ) => format!("<{variable} typed>"),
         Part::Value(variable, ValueForm::UnixTime) => format!("<{variable} as Unix time>"),
         Part::Value(variable, ValueForm::Shown) => format!("<{variable} shown>"),

@@ -48,7 +48,7 @@ pub enum Part {
 pub enum ValueForm {
     /// A bare literal, usable for routing; the column that it meets determines its type.
     Bare,
-    /// A bare literal that is compared with something other than a column.
+    /// Compared with something other than a column.
     Compared,
     /// Converted to the variable's declared type.
     Typed,
@@ -60,8 +60,12 @@ pub enum ValueForm {
     Number,
     /// An argument of a string function.
     Text,
-    /// An argument of a function that builds JSON.
+    /// One of the possible results of `IFNULL`, `CASE` and the like, which aggregate their types.
+    Aggregated,
+    /// An argument of a function that changes JSON.
     Json,
+    /// An argument of a function that builds JSON.
+    NewJson,
     /// A whole call of `UNIX_TIMESTAMP`, whose argument is the variable.
     UnixTime,
 }
@@ -447,7 +451,8 @@ impl Visitor for VariableFinder<'_> {
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if let Some((operands, form)) = context::operands(expr) {
+        let results = (context::results(expr), ValueForm::Aggregated);
+        for (operands, form) in std::iter::once(results).chain(context::operands(expr)) {
             self.converted
                 .extend(operands.into_iter().filter_map(place).map(|piece| (piece, form)));
         }

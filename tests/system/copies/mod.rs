@@ -21,6 +21,7 @@ mod kept_values;
 mod large_transaction;
 mod new_shard;
 mod odd_keys;
+mod operand_types;
 mod other_servers;
 mod replica_zones;
 mod replicas;

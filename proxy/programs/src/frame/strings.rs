@@ -1,10 +1,10 @@
 //! Writes the string variables of a statement so that they compare and convert as on a server. A
 //! literal is kept wherever it means the same, because only that can select a shard.
 
-use super::{Conversion, Frame};
+use super::{Conversion, Frame, substitution::Occurrence};
 use crate::value::{Collation, Storage, TypedValue, Value};
 use shardline_model::catalog::Catalog;
-use shardline_router::procedure::{Part, SqlTemplate, ValueForm, VariableType};
+use shardline_router::procedure::{SqlTemplate, ValueForm, VariableType};
 
 /// What the strings of a running program depend on.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,8 @@ pub struct StringSettings {
     pub connection_collation: String,
     /// Whether the shards run MariaDB.
     pub is_mariadb: bool,
+    /// Whether its statements run on servers that have the functions of [`Conversion`].
+    pub has_conversions: bool,
 }
 
 /// The string variables of one statement.
@@ -33,16 +35,19 @@ pub(super) struct Strings<'a> {
 impl Frame {
     /// Returns the value of a variable, with the collation that it may have from its database.
     pub fn value(&self, variable: usize) -> TypedValue {
-        let value = self.values[variable].clone();
-        match self.collation_of(variable).as_ref().and_then(Collation::name) {
-            Some(name) if name != "binary" => value.collated(Some(name)),
-            _ => value,
+        self.with_collation(variable, &self.values[variable])
+    }
+
+    fn with_collation(&self, variable: usize, value: &TypedValue) -> TypedValue {
+        match self.collation_of(variable, value).as_ref().and_then(Collation::name) {
+            Some(name) if name != "binary" => value.clone().collated(Some(name)),
+            _ => value.clone(),
         }
     }
 
-    /// `None` unless the variable holds a string.
-    fn collation_of(&self, variable: usize) -> Option<Collation> {
-        let value = self.values.get(variable).filter(|it| it.string().is_some())?;
+    /// `None` unless the variable's value is a string.
+    fn collation_of(&self, variable: usize, value: &TypedValue) -> Option<Collation> {
+        value.string()?;
         match &self.procedure.variables[variable].kind {
             VariableType::Any => value.collation().map(Collation::named),
             kind => Collation::of_variable(
@@ -61,16 +66,20 @@ fn quoted(value: &TypedValue) -> Option<String> {
 }
 
 impl<'a> Strings<'a> {
-    pub(super) fn of(frame: &'a Frame, text: &'a SqlTemplate, catalog: &'a Catalog) -> Self {
-        let variables = text.parts.iter().filter_map(|part| match part {
-            Part::Value(variable, _) => Some((*variable, frame.collation_of(*variable)?)),
-            Part::Sql(_) => None,
-        });
+    pub(super) fn of(
+        frame: &'a Frame,
+        occurrences: &[Occurrence<'_>],
+        text: &'a SqlTemplate,
+        catalog: &'a Catalog,
+    ) -> Self {
+        let variables = occurrences
+            .iter()
+            .filter_map(|it| Some((&*it.value, frame.collation_of(it.variable, &it.value)?)));
         let variables = Vec::from_iter(variables);
-        let differs = |(variable, collation): &(usize, Collation)| {
+        let differs = |(value, collation): &(&TypedValue, Collation)| {
             let is_usual = collation.name() == Some(&frame.strings.connection_collation)
-                && quoted(&frame.values[*variable]).is_some();
-            !is_usual && !matches!(frame.values[*variable].string(), Some(Value::Binary(_)))
+                && quoted(value).is_some();
+            !is_usual && !matches!(value.string(), Some(Value::Binary(_)))
         };
         let need_collations = variables.iter().any(differs);
         let may_be_explicit =
@@ -79,34 +88,38 @@ impl<'a> Strings<'a> {
     }
 
     /// Returns the SQL for a variable; `None` if it is no string, or its collation does not matter.
-    pub(super) fn sql(
-        &self,
-        variable: usize,
-        form: ValueForm,
-        destination: Option<Storage>,
-    ) -> Option<String> {
-        let collation = self.frame.collation_of(variable)?;
-        let plain = || self.frame.values[variable].clone().collated(None);
+    pub(super) fn sql(&self, it: &Occurrence<'_>) -> Option<String> {
+        let (variable, form, destination, value) =
+            (it.variable, it.form, it.destination, &*it.value);
+        let collation = self.frame.collation_of(variable, value)?;
+        let plain = || value.clone().collated(None);
         let sql = match (form, destination) {
-            (ValueForm::Number | ValueForm::UnixTime | ValueForm::Json | ValueForm::Shown, _) => {
+            (
+                ValueForm::Number
+                | ValueForm::UnixTime
+                | ValueForm::Json
+                | ValueForm::NewJson
+                | ValueForm::Shown,
+                _,
+            ) => {
                 return None;
             }
             // The bytes of a string depend on its character set.
             (_, Some(Storage::Binary | Storage::Varbinary)) if !collation.has_literal_bytes() => {
-                self.frame.value(variable).typed()
+                self.frame.with_collation(variable, value).typed()
             }
             (_, Some(storage)) => plain().assigned(storage),
             (ValueForm::Bare, None) => match self.prevails(variable, &collation) {
                 Some(false) => plain().bare(),
-                Some(true) => self.collated(variable, &collation, true),
-                None if self.need_collations => self.collated(variable, &collation, false),
+                Some(true) => self.collated(it, &collation, true),
+                None if self.need_collations => self.collated(it, &collation, false),
                 None => plain().bare(),
             },
             _ if self.prevails(variable, &collation) == Some(true) => {
-                self.collated(variable, &collation, true)
+                self.collated(it, &collation, true)
             }
-            _ if self.need_collations => self.collated(variable, &collation, self.may_be_explicit),
-            _ => quoted(&self.frame.values[variable]).unwrap_or_else(|| plain().bare()),
+            _ if self.need_collations => self.collated(it, &collation, self.may_be_explicit),
+            _ => quoted(value).unwrap_or_else(|| plain().typed()),
         };
         Some(if form == ValueForm::Sorted { format!("(SELECT {sql})") } else { sql })
     }
@@ -127,17 +140,22 @@ impl<'a> Strings<'a> {
 
     /// MySQL has no function for some collations. A `COLLATE` clause then stands in if it
     /// `may_be_explicit`, and otherwise a derived table, whose column has a variable's coercibility.
-    fn collated(&self, variable: usize, collation: &Collation, may_be_explicit: bool) -> String {
-        let (settings, value) = (&self.frame.strings, &self.frame.values[variable]);
+    fn collated(
+        &self,
+        it: &Occurrence<'_>,
+        collation: &Collation,
+        may_be_explicit: bool,
+    ) -> String {
+        let (settings, value) = (&self.frame.strings, &*it.value);
         let implicit = value.string().and_then(|it| {
             collation.implicit(it, settings.is_mariadb, &settings.connection_collation)
         });
-        let conversion = self.frame.conversions.get(variable).and_then(Option::as_ref);
+        let conversion = self.frame.conversion(it.variable);
         implicit.unwrap_or_else(|| match conversion.filter(|_| !may_be_explicit) {
             Some(Conversion { function, .. }) => {
                 format!("(SELECT v FROM (SELECT {function}({}) AS v) AS d)", value.bare())
             }
-            None => self.frame.value(variable).bare(),
+            None => self.frame.with_collation(it.variable, value).bare(),
         })
     }
 }

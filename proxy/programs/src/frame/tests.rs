@@ -1,6 +1,7 @@
 //! Tests of condition handler selection.
 
 use super::*;
+use shardline_model::catalog::Catalog;
 use shardline_router::{lexer::SqlMode, procedure};
 
 fn frame(sql: &str) -> Frame {

@@ -28,6 +28,7 @@ impl Collation {
                 let (charset, _) = database.split_once('_')?;
                 return Some(Self(format!("{charset}_bin")));
             }
+            Charset::DatabaseDefault => database.split_once('_')?.0,
             Charset::Written { charset, collation } => collation.as_ref().or(charset.as_ref())?,
         };
         Some(Self::named(name))

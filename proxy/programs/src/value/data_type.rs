@@ -76,6 +76,29 @@ impl<'t> DataType<'t> {
         }
     }
 
+    /// A type that takes every value that may be assigned to this one.
+    pub(crate) fn widest(self) -> &'static str {
+        match self.storage() {
+            _ if self.is("bit") => "BIT(64)",
+            Storage::Binary | Storage::Varbinary => "LONGBLOB",
+            _ if self.is("geometry") => "LONGBLOB",
+            _ => "LONGTEXT CHARACTER SET utf8mb4",
+        }
+    }
+
+    /// Whether `literal` has the value and the type that it has after it is stored in this type.
+    pub fn reads_like(self, literal: &Value) -> bool {
+        let Value::Number(text) = literal else { return false };
+        let scale = text.split_once('.').map(|(_, fraction)| fraction.len());
+        let is_plain = !text.contains('e') && !self.has("unsigned");
+        is_plain
+            && if self.is_decimal() {
+                scale.is_some() && scale == self.argument(1)
+            } else {
+                self.is_integer() && scale.is_none()
+            }
+    }
+
     /// Whether it is a character or binary string.
     pub fn is_string(self) -> bool {
         matches!(

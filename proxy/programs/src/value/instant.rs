@@ -2,7 +2,7 @@
 //! it between columns and variables as Unix time, but would read its text as either moment. MySQL
 //! does so only between equal precisions, and without `NO_ZERO_DATE`; otherwise it copies the text.
 
-use crate::frame::Conversion;
+use crate::frame::{Conversion, Parameter};
 use jiff::{
     Timestamp,
     civil::{Date, DateTime},
@@ -81,7 +81,7 @@ impl Instant {
             function: function(digits),
             declared: format!("TIMESTAMP({digits})"),
             sql_mode: "''".to_owned(),
-            takes_unix_time: true,
+            parameter: Parameter::UnixTime,
         })
     }
 

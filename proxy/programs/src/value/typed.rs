@@ -1,7 +1,7 @@
 //! A value with its type. Many types have no literal: an `ENUM` is a string or a number, and a
 //! `FLOAT` has 6 digits or 17, depending on where it is used. So each context gets its own SQL.
 
-use super::{DataType, Instant, Storage, Value, charset, json_type::JsonType};
+use super::{DataType, Instant, Storage, Value, charset, json_type::JsonType, null::null_like};
 use data_encoding::HEXLOWER;
 use shardline_backend::state::SqlLiteral;
 use shardline_model::{
@@ -20,15 +20,15 @@ use shardline_wire::{
 use std::net::IpAddr;
 
 /// The largest fixed scale of a floating-point type.
-const SCALE_MAX: u8 = 30;
+pub(super) const SCALE_MAX: u8 = 30;
 /// `FLOAT(p)` is a `DOUBLE` above this precision.
 const FLOAT_BITS: usize = 24;
 
 /// The value of a variable, or of a result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypedValue {
-    literal: Value,
-    kind: Kind,
+    pub(super) literal: Value,
+    pub(super) kind: Kind,
     /// The collation of a string, unless that of its literal will do.
     collation: Option<String>,
     /// The type that MySQL's JSON functions would record, if no literal has it.
@@ -38,9 +38,11 @@ pub struct TypedValue {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     /// The type of the literal.
     Literal,
+    /// NULL, with another value of its type.
+    Null(Box<TypedValue>),
     /// An unsigned integer or a `YEAR`, padded with zeros to this width.
     Unsigned {
         width: usize,
@@ -114,7 +116,7 @@ impl TypedValue {
         value: Option<&[u8]>,
         catalog: Option<&Catalog>,
     ) -> Self {
-        let Some(bytes) = value else { return Value::Null.into() };
+        let Some(bytes) = value else { return Self::null_in(column) };
         let text = || String::from_utf8_lossy(bytes).into_owned();
         let width = if column.flags & ZEROFILL == 0 { 0 } else { column.length as usize };
         let (literal, kind) = match (column.kind.layout(), column.kind) {
@@ -224,7 +226,7 @@ impl TypedValue {
         };
         let collation = match charset {
             Charset::Written { collation, .. } => collation.clone(),
-            Charset::None | Charset::Database | Charset::DatabaseBinary => None,
+            _ => None,
         };
         let json_type = JsonType::of(declared).filter(|_| !is_mariadb);
         Self { literal, kind, collation, json_type, unix_time }
@@ -297,6 +299,9 @@ impl TypedValue {
             }
             (Storage::Timestamp, Value::Instant(it)) if !it.is_mariadb => {
                 return Some(self.literal.clone());
+            }
+            (Number | Storage::Float, Value::Binary(bytes)) => {
+                return Some(Value::Encoded { charset: "binary", bytes: bytes.clone() });
             }
             (Storage::Float, _) => Number,
             (Storage::EmptyMember, _) => Storage::Other,
@@ -427,10 +432,12 @@ impl TypedValue {
             Kind::Packed(name, _) => format!("CAST({bare} AS {name})"),
             Kind::Real { scale: Some(scale), .. } => format!("ROUND({bare},{scale})"),
             Kind::Real { is_float: true, .. } => format!("CAST({bare} AS FLOAT)"),
-            // Dates with a zero month or day have no typed literal.
-            Kind::Temporal(word) if word == "TIME" || !bare.contains("-00") => {
+            Kind::Temporal(word) if word == "TIME" || has_valid_date(&bare) => {
                 format!("{word}{bare}")
             }
+            Kind::Null(ref sample) => null_like(&sample.typed()),
+            // Without the introducer, MySQL would read the bytes as one number.
+            _ if matches!(self.literal, Value::Binary(_)) => format!("_binary {bare}"),
             _ => bare,
         }
     }
@@ -440,6 +447,7 @@ impl TypedValue {
         match self.kind {
             Kind::Member(number) => number.to_string(),
             Kind::ErrorValue => "0".to_owned(),
+            Kind::Null(ref sample) => null_like(&sample.operand()),
             Kind::Real { is_float: true, .. } => self.bare(),
             _ => self.typed(),
         }
@@ -475,7 +483,8 @@ impl TypedValue {
     pub fn assigned(&self, storage: Storage) -> String {
         match (self.converted(storage), &self.kind) {
             (Some(converted), _) => converted.sql(),
-            (None, Kind::Real { .. }) => self.bare(),
+            (None, Kind::Real { .. } | Kind::Null(_)) => self.bare(),
+            (None, _) if matches!(self.literal, Value::Binary(_)) => self.bare(),
             (None, Kind::Packed(..)) if storage != Storage::Text => self.bare(),
             (None, _) => self.typed(),
         }
@@ -505,6 +514,11 @@ pub fn kept_by_cursor(column: &ColumnDefinition, value: &[u8]) -> Option<String>
         (str::from_utf8(value).ok()?.parse::<f64>().ok()?, 10_f64.powi(column.decimals.into()));
     let fraction = ((number - number.floor()) * unit).round_ties_even() / unit;
     Some(format!("{:e}", number.floor() + fraction))
+}
+
+/// Whether a quoted date or time has a typed literal in every SQL mode.
+fn has_valid_date(quoted: &str) -> bool {
+    quoted.get(1..11).is_some_and(|it| it.parse::<jiff::civil::Date>().is_ok())
 }
 
 /// Returns the column of a table or view that a result column shows.

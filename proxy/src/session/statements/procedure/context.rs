@@ -269,6 +269,7 @@ impl Session {
             database_collation: self.text_collation.clone(),
             connection_collation: self.exec.state.names().collation().to_owned(),
             is_mariadb: self.exec.mode.is_mariadb(),
+            has_conversions: self.has_conversions(),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use super::{
     ProcedureStepError,
-    frame::{Conversion, Frame},
+    frame::{Conversion, Frame, Parameter},
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -13,13 +13,14 @@ use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
-use shardline_model::{catalog::Column, sql::quote_identifier};
+use shardline_model::{catalog::Column, id::ShardId, sql::quote_identifier};
 use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     coercible,
     lexer::{Lexer, SqlMode, TokenKind},
     procedure::{
-        Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide, with_digits,
+        Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide,
+        may_print_other_digits, with_digits,
     },
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
@@ -151,7 +152,8 @@ impl Session {
             return Digits::All;
         }
         let is_string = |it: &Conversion| DataType::of(&it.declared).is_string();
-        match may_divide(query).then(|| self.conversion(kind)).flatten().filter(is_string) {
+        let may_differ = may_print_other_digits(query) && self.has_conversions();
+        match may_differ.then(|| self.conversion(kind)).flatten().filter(is_string) {
             Some(conversion) => Digits::StoredBy(self.prepared_function(conversion).await),
             None => Digits::Printed,
         }
@@ -159,8 +161,11 @@ impl Session {
 
     /// Returns the name of a function that converts its argument as storing it in the column does.
     pub(crate) async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
-        let sql_mode = if ignores_errors { "''".to_owned() } else { self.sql_mode_literal() };
-        self.prepared_function(conversion_to(column.variable_type(), sql_mode)).await
+        let conversion = match ignores_errors {
+            true => lenient_conversion_to(column.variable_type()),
+            false => conversion_to(column.variable_type(), self.sql_mode_literal()),
+        };
+        self.prepared_function(conversion).await
     }
 
     /// Creates the functions with which a statement gives strings a collation.
@@ -296,7 +301,7 @@ impl Session {
                 };
                 let mut converted = self.converted(&conversion, &value).await;
                 if ignores_errors && matches!(converted, Err(ProcedureStepError::Raised(_))) {
-                    let lenient = conversion_to(conversion.declared, "''".to_owned());
+                    let lenient = lenient_conversion_to(conversion.declared);
                     converted = self.converted(&lenient, &value).await;
                 }
                 converted.map_err(|stopped| stopped.about(name))?
@@ -333,8 +338,12 @@ impl Session {
             Charset::DatabaseBinary if !collation.is_empty() => {
                 format!("{text} CHARACTER SET {} BINARY", coercible::charset_of(collation))
             }
+            Charset::DatabaseDefault if !collation.is_empty() => {
+                format!("{text} CHARACTER SET {}", coercible::charset_of(collation))
+            }
             Charset::Database
             | Charset::DatabaseBinary
+            | Charset::DatabaseDefault
             | Charset::None
             | Charset::Written { .. } => text.clone(),
         };
@@ -393,29 +402,38 @@ impl Session {
     }
 
     /// Creates conversion functions on all shards, outside any open transaction.
+    /// A shard that is down does not keep them from the others.
     pub(super) async fn make_conversions(&self, all: &[Conversion]) -> Result<(), SqlError> {
-        let distributed = &self.exec.shared.distributed;
-        let shards = self.exec.catalog().shard_ids();
+        let (shards, mut outcome) = (self.exec.catalog().shard_ids(), Ok(()));
         for shard in shards {
-            let unreachable =
-                |reason: &str| SqlError::shard_unreachable(&shard.to_string(), reason);
-            if let Readiness::NotReady(reason) | Readiness::Unknown(reason) =
-                distributed.readiness(shard).await
-            {
-                return Err(unreachable(&reason));
+            outcome = outcome.and(self.make_conversions_on(shard, all).await);
+        }
+        outcome
+    }
+
+    async fn make_conversions_on(
+        &self,
+        shard: ShardId,
+        all: &[Conversion],
+    ) -> Result<(), SqlError> {
+        let distributed = &self.exec.shared.distributed;
+        let unreachable = |reason: &str| SqlError::shard_unreachable(&shard.to_string(), reason);
+        if let Readiness::NotReady(reason) | Readiness::Unknown(reason) =
+            distributed.readiness(shard).await
+        {
+            return Err(unreachable(&reason));
+        }
+        let connection = distributed.control.connection(shard).await;
+        // The connection is never returned to the pool, so its sql_mode cannot leak.
+        let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
+        for conversion @ Conversion { function, sql_mode, .. } in all {
+            // Creating an existing function would wait for all transactions that use it.
+            if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
+                continue;
             }
-            let connection = distributed.control.connection(shard).await;
-            // The connection is never returned to the pool, so its sql_mode cannot leak.
-            let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
-            for conversion @ Conversion { function, sql_mode, .. } in all {
-                // Creating an existing function would wait for all transactions that use it.
-                if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
-                    continue;
-                }
-                for sql in [format!("SET SESSION sql_mode = {sql_mode}"), conversion.create()] {
-                    let made = connection.query(&sql).await;
-                    made.map_err(|error| unreachable(&chain(&error)))?;
-                }
+            for sql in [format!("SET SESSION sql_mode = {sql_mode}"), conversion.create()] {
+                let made = connection.query(&sql).await;
+                made.map_err(|error| unreachable(&chain(&error)))?;
             }
         }
         Ok(())
@@ -428,7 +446,16 @@ fn conversion_to(declared: String, sql_mode: String) -> Conversion {
         function: format!("{OWN_SCHEMA}.{CONVERSIONS}{hash:016x}"),
         declared,
         sql_mode,
-        takes_unix_time: false,
+        parameter: Parameter::Declared,
+    }
+}
+
+fn lenient_conversion_to(declared: String) -> Conversion {
+    let strict = conversion_to(declared, "''".to_owned());
+    Conversion {
+        function: format!("{}_lenient", strict.function),
+        parameter: Parameter::Lenient,
+        ..strict
     }
 }
 

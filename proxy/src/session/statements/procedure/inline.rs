@@ -74,6 +74,7 @@ impl Session {
             ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
         let name = TableName { database: table.database.clone(), table: trigger.name.clone() };
         let mut frame = Frame::new(definition.procedure.clone());
+        frame.row_columns = program.variables.len();
         frame.documents = self.json_variables(table, program).await?;
         // The statement's SQL mode converts the values, not the trigger's.
         for (at, Argument { value, is_stored, ignores_errors }) in arguments.into_iter().enumerate()
@@ -264,6 +265,6 @@ impl Session {
             let text = format!("FUNCTION {} ended without RETURN", name.table);
             return Err(SqlError::of_program(1321, b"2F005", &text).into());
         }
-        Ok(frame.values[expected].typed())
+        Ok(frame.typed(expected))
     }
 }

@@ -1,0 +1,70 @@
+//! The functions that give a value a declared type, with the rounding and the errors of a server.
+
+use crate::value::DataType;
+
+/// A stored function on all shards that converts a value to its parameter's declared type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conversion {
+    /// The function name, qualified with its database.
+    pub function: String,
+    /// The declared type.
+    pub declared: String,
+    /// The SQL mode, which decides how values that do not fit are handled.
+    pub sql_mode: String,
+    /// What it takes.
+    pub parameter: Parameter,
+}
+
+/// The parameter of a [`Conversion`]. A server assigns it under the caller's SQL mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Parameter {
+    /// It has the declared type.
+    Declared,
+    /// It takes any value, which the function then adjusts as a statement with `IGNORE` does.
+    Lenient,
+    /// It is the Unix time of a `TIMESTAMP`.
+    UnixTime,
+}
+
+impl Conversion {
+    /// Whether a typed literal means the same as the converted value in every expression.
+    pub fn is_optional(&self) -> bool {
+        const ENDINGS: [&str; 12] = [
+            "int",
+            "integer",
+            "bool",
+            "boolean",
+            "decimal",
+            "numeric",
+            "char",
+            "text",
+            "date",
+            "time",
+            "timestamp",
+            "blob",
+        ];
+        let declared = self.declared.to_ascii_lowercase();
+        let name = declared.split(['(', ' ']).next().unwrap_or_default();
+        ENDINGS.iter().any(|it| name.ends_with(it))
+            && !name.ends_with("point")
+            && !declared.contains("zerofill")
+    }
+
+    /// Returns the statement that creates the function.
+    pub fn create(&self) -> String {
+        let Self { function, declared, .. } = self;
+        let (parameter, body) = match self.parameter {
+            Parameter::Declared => (declared.as_str(), "RETURN v".to_owned()),
+            Parameter::Lenient => (DataType::of(declared).widest(), "RETURN v".to_owned()),
+            Parameter::UnixTime => {
+                let convert =
+                    "SET STATEMENT time_zone = '+00:00' FOR SELECT FROM_UNIXTIME(v) INTO t";
+                ("DECIMAL(16,6)", format!("BEGIN DECLARE t {declared}; {convert}; RETURN t; END"))
+            }
+        };
+        format!(
+            "CREATE FUNCTION IF NOT EXISTS {function}(v {parameter}) RETURNS {declared} \
+             DETERMINISTIC NO SQL SQL SECURITY INVOKER {body}"
+        )
+    }
+}

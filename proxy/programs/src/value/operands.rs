@@ -1,0 +1,45 @@
+//! Where a value's plain literal would mean something else than the value.
+
+use super::{DataType, Storage, TypedValue, Value, typed::Kind};
+use shardline_model::catalog::Column;
+
+impl TypedValue {
+    /// Returns SQL for a comparison with these columns, or with something unknown if there are none.
+    /// `None` if its literal will do, from which a route can be derived.
+    pub(crate) fn compared_with(&self, columns: &[&Column]) -> Option<String> {
+        let mut types = columns.iter().map(|it| DataType::of(&it.column_type));
+        let is_number = |it: DataType<'_>| matches!(it.storage(), Storage::Number | Storage::Float);
+        let has_same_type = match &self.kind {
+            Kind::Temporal("TIME") => types.all(|it| it.is("time")),
+            Kind::Temporal(_) => types.all(|it| it.is_any(&["date", "datetime", "timestamp"])),
+            Kind::Packed(name, _) => types.all(|it| it.is(name)),
+            Kind::Member(_) | Kind::ErrorValue => {
+                return (!columns.is_empty() && types.all(is_number)).then(|| self.operand());
+            }
+            _ if matches!(self.literal, Value::Binary(_)) => {
+                return types.any(is_number).then(|| self.typed());
+            }
+            _ => return None,
+        };
+        (columns.is_empty() || !has_same_type).then(|| self.typed())
+    }
+
+    /// Whether it has a width or a scale that only a function's result can have.
+    pub(crate) fn has_no_expression(&self, is_mariadb: bool) -> bool {
+        match self.kind {
+            Kind::Unsigned { width } | Kind::Decimal { width } => width > 1,
+            Kind::Bit { .. } => true,
+            _ => self.loses_scale(is_mariadb),
+        }
+    }
+
+    /// Whether it is a `DOUBLE(m,d)` of MySQL, whose `ROUND` has no fixed scale.
+    pub(crate) fn loses_scale(&self, is_mariadb: bool) -> bool {
+        !is_mariadb && matches!(self.kind, Kind::Real { scale: Some(_), .. })
+    }
+
+    /// Whether it is a number of any type.
+    pub(crate) fn is_number(&self) -> bool {
+        matches!(self.literal, Value::Number(_))
+    }
+}

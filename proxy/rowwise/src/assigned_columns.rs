@@ -1,0 +1,122 @@
+//! An expression may read a column that its statement has just assigned. It then sees the value as
+//! the column stores it: rounded, padded, and with the column's type.
+
+use crate::{
+    Host, Run, Value,
+    insert::NewRow,
+    sql::{Expression, columns_read, with_columns},
+};
+use shardline_model::catalog::{Column, Table};
+use shardline_programs::value::DataType;
+use shardline_router::{
+    lexer::SqlMode,
+    write_statement::{Insert, Sql},
+};
+use std::collections::BTreeMap;
+
+impl<H: Host> Run<'_, H> {
+    /// Returns SQL that reads like `column` after an assignment. With `is_lenient`, a value that does
+    /// not fit is adjusted.
+    pub(crate) async fn as_stored(
+        &mut self,
+        assigned: &Expression,
+        column: &Column,
+        is_lenient: bool,
+    ) -> Sql {
+        let value = assigned.value.as_ref();
+        let stored = value.and_then(|it| it.stored_in(column));
+        if let Some(stored) = stored.filter(|it| DataType::of(&column.column_type).reads_like(it)) {
+            return format!("({})", stored.sql()).into_bytes();
+        }
+        // These come from a column, and would not survive as text.
+        let is_exact =
+            matches!(value, Some(Value::Encoded { .. } | Value::Instant(_) | Value::Json(_)));
+        let function = self.host.conversion(column, is_lenient && !is_exact).await;
+        [function.as_bytes(), b"(", &assigned.sql, b")"].concat()
+    }
+
+    /// Replaces the columns in an expression for which `assigned` returns what they were given.
+    pub(crate) async fn after_assignments(
+        &mut self,
+        sql: &[u8],
+        (table, alias, mode): (&Table, &str, SqlMode),
+        assigned: impl Fn(usize) -> Option<Expression>,
+        is_lenient: bool,
+    ) -> Sql {
+        let mut values = BTreeMap::new();
+        for at in columns_read(sql, (table, alias), mode) {
+            if let Some(value) = assigned(at) {
+                values.insert(at, self.as_stored(&value, &table.columns[at], is_lenient).await);
+            }
+        }
+        with_columns(sql, (table, alias), mode, |at| values.get(&at).cloned())
+    }
+
+    /// Evaluates the values of a new row from left to right, if one of them reads a column. That has its
+    /// default until it is assigned.
+    pub(crate) async fn evaluate_in_order(
+        &mut self,
+        insert: &Insert,
+        row: &mut NewRow,
+    ) -> Result<(), H::Failure> {
+        let (table, mode) = (&*insert.table, self.settings.mode);
+        let names = (table, table.name.as_str());
+        let open = row.iter().flatten().filter(|it| it.value.is_none());
+        let read = Vec::from_iter(open.flat_map(|it| columns_read(&it.sql, names, mode)));
+        if read.is_empty() {
+            return Ok(());
+        }
+
+        let mut current: NewRow = vec![None; row.len()];
+        for at in read {
+            let default = self.default_of(table, at).await?;
+            current[at] =
+                Some(default.unwrap_or_else(|| Value::implicit_default(&table.columns[at]).into()));
+        }
+        for &at in &insert.columns {
+            let Some(given) = &mut row[at] else { continue };
+            if given.value.is_none() {
+                let sql = self
+                    .after_assignments(
+                        &given.sql,
+                        (table, &table.name, mode),
+                        |at| current[at].clone(),
+                        self.ignores,
+                    )
+                    .await;
+                let sql = self.unrounded(sql, &table.columns[at]).await;
+                let value = self.evaluate(&[sql], "").await?.remove(0);
+                *given = value.assigned_to(&table.columns[at]).into();
+            }
+            current[at] = Some(given.clone());
+        }
+        Ok(())
+    }
+
+    /// Evaluates the columns that the default expression at `at` reads.
+    pub(crate) async fn resolve_inputs(
+        &mut self,
+        insert: &Insert,
+        row: &mut NewRow,
+        at: usize,
+    ) -> Result<(), H::Failure> {
+        let (table, mode) = (&*insert.table, self.settings.mode);
+        let inputs = |it: &Option<Expression>| {
+            let open = it.iter().filter(|it| it.value.is_none());
+            Vec::from_iter(open.flat_map(|it| columns_read(&it.sql, (table, &table.name), mode)))
+        };
+        for other in inputs(&row[at]) {
+            if row[other].is_none()
+                && !table.columns[other].generated
+                && table.auto_increment != Some(other)
+            {
+                row[other] = self.default_of(table, other).await?;
+            }
+            // A default cannot read a later one that is an expression, so this ends.
+            if other < at || inputs(&row[other]).is_empty() {
+                Box::pin(self.resolve(insert, std::slice::from_mut(row), &[other])).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,178 @@
+//! Finds the row that a new one duplicates, and runs ON DUPLICATE KEY UPDATE on it.
+
+use crate::{
+    Host, Outcome, Run, Value,
+    insert::{NewRow, new_rows},
+    row::{Row, TableInfo, key_of, positions},
+    sql::{Expression, with_new_row},
+};
+use shardline_model::details::RowEvent;
+use shardline_router::write_statement::{Insert, Sql};
+use std::collections::BTreeMap;
+
+/// The columns of a unique key, each with its prefix length or 0.
+type UniqueKey = Vec<(usize, u32)>;
+
+impl<H: Host> Run<'_, H> {
+    /// Returns the table's unique keys, the primary key first.
+    pub(crate) fn unique_keys(&self, info: &TableInfo) -> Vec<UniqueKey> {
+        let table = &info.table;
+        let prefixes = table.details.iter().flat_map(|it| &it.constraints.prefixes);
+        let local = table.unique_keys.iter().map(|key| {
+            let lengths = prefixes
+                .clone()
+                .find(|(name, _)| *name == key.name)
+                .into_iter()
+                .flat_map(|it| &it.1);
+            positions(table, &key.columns)
+                .into_iter()
+                .zip(lengths.copied().chain(std::iter::repeat(0)))
+                .collect()
+        });
+        let global =
+            self.catalog.unique_global_indexes(table.id).filter(|index| !index.is_primary());
+        let global = global.map(|index| {
+            positions(table, &index.columns)
+                .into_iter()
+                .zip((0..).map(|at| index.part(at).prefix()))
+                .collect()
+        });
+        local.chain(global).collect()
+    }
+
+    /// Locks the first existing row that has one of the new row's unique keys. Locking a key that
+    /// does not exist would lock its gap, so only a retry locks without looking first.
+    pub(crate) async fn conflict(
+        &mut self,
+        info: &TableInfo,
+        keys: &[UniqueKey],
+        row: &NewRow,
+        is_retry: bool,
+    ) -> Result<Option<Row>, H::Failure> {
+        for condition in self.key_conditions(info, keys, row).await? {
+            if (is_retry || !self.read(info, &condition, "").await?.is_empty())
+                && let Some(old) = self.read(info, &condition, " FOR UPDATE").await?.pop()
+            {
+                return Ok(Some(old));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the condition for each unique key in which the new row has no NULL.
+    async fn key_conditions(
+        &mut self,
+        info: &TableInfo,
+        keys: &[UniqueKey],
+        row: &NewRow,
+    ) -> Result<Vec<String>, H::Failure> {
+        let mut known = self.known(info, row);
+        if keys.iter().flatten().any(|part| info.table.columns[part.0].generated) {
+            self.generate(info, &mut known).await?;
+        }
+        let mut conditions = Vec::new();
+        for key in keys {
+            let columns: Vec<usize> = key.iter().map(|part| part.0).collect();
+            self.convert(info, &mut known, &columns).await?;
+            let Some(values) = key_of(&known, &columns) else { continue };
+            let equal = key.iter().zip(values).map(|((at, prefix), value)| match prefix {
+                0 => format!("{}={}", info.quoted(*at), value.sql()),
+                _ => format!("LEFT({},{prefix})=LEFT({},{prefix})", info.quoted(*at), value.sql()),
+            });
+            conditions.push(equal.collect::<Vec<_>>().join(" AND "));
+        }
+        Ok(conditions)
+    }
+
+    /// Returns conditions for the rows that an upsert may change, without writing any. `None` if
+    /// only running it would tell.
+    pub(crate) async fn upserted_rows(
+        &mut self,
+        insert: &Insert,
+    ) -> Result<Option<Vec<String>>, H::Failure> {
+        let info = self.info(&insert.table);
+        let mode = self.settings.mode;
+        let keys = self.unique_keys(&info);
+        let mut columns = Vec::from_iter(keys.iter().flatten().map(|part| part.0));
+        if columns.iter().any(|at| info.table.columns[*at].generated) {
+            columns = (0..info.table.columns.len()).collect();
+        }
+        columns.sort_unstable();
+        if insert.has_side_effects
+            || info.used(true, RowEvent::Insert).iter().any(|at| columns.contains(at))
+        {
+            return Ok(None);
+        }
+
+        let mut rows = match &insert.query {
+            Some(query) => {
+                let rows = self.read_source(query).await?.into_iter().map(Vec::into_iter);
+                new_rows(insert, rows, |value, column| value.assigned_to(column).into())?
+            }
+            None => {
+                let rows = insert.rows.iter().map(|row| row.iter());
+                new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?
+            }
+        };
+        for row in &mut rows {
+            self.evaluate_in_order(insert, row).await?;
+        }
+        self.resolve(insert, &mut rows, &columns).await?;
+        let mut conditions = Vec::new();
+        for row in &rows {
+            conditions.extend(self.key_conditions(&info, &keys, row).await?);
+        }
+        Ok(Some(conditions))
+    }
+
+    /// Runs ON DUPLICATE KEY UPDATE on an existing row.
+    pub(crate) async fn update_duplicate(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        old: &Row,
+        row: &NewRow,
+    ) -> Result<Outcome, H::Failure> {
+        let (mode, names) =
+            (self.settings.mode, (info.table.as_ref(), insert.row_alias.as_deref()));
+        let mut new = self.known(info, row);
+        let given: Vec<usize> = (0..new.len())
+            .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
+            .collect();
+        self.convert(info, &mut new, &given).await?;
+        let given = |at: usize| Expression::from(new[at].clone().unwrap_or(Value::Null));
+
+        let mut assignments = Vec::new();
+        for (target, sql) in &insert.on_duplicate {
+            let mut values = BTreeMap::new();
+            let rest = with_new_row(sql, names, mode, |at| {
+                values.insert(at, given(at).sql);
+                Sql::new()
+            });
+            // A column that only gets its own new value needs no type.
+            if !(rest.trim_ascii().is_empty() && values.contains_key(target)) {
+                for (at, sql) in &mut values {
+                    *sql = self.as_stored(&given(*at), &info.table.columns[*at], true).await;
+                }
+            }
+            let sql = with_new_row(sql, names, mode, |at| values[&at].clone());
+            assignments
+                .push((*target, Expression::for_column(&sql, &info.table.columns[*target], mode)));
+        }
+        let done = self.update(info, (None, false), old, assignments).await?;
+        self.return_row(info, Some(old)).await?;
+        let changed = done.counts.unwrap_or_default().1;
+        let id = info
+            .table
+            .auto_increment
+            .and_then(|id| old[id].as_ref()?.integer())
+            .filter(|_| changed > 0);
+        let insert_id = done.last_insert_id.or(id.map(|id| id as u64)).unwrap_or(0);
+        Ok(Outcome {
+            affected: done.affected + changed,
+            insert_id,
+            counts: Some((1, done.affected)),
+            ..done
+        })
+    }
+}
