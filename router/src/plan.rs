@@ -25,7 +25,8 @@ pub use merge::{
 pub use row_choice::{ChosenRows, KeyedStatements, LocatedRows, RowChoice, RowLocator, shard_tag};
 pub use session::{
     Argument, Assignment, Filled, LockedTable, OperationRole, OperationTable, PreparedText,
-    ResolveChoice, Routine, RoutineStatement, SessionList, TemporaryTable, TriggerStatement,
+    ResolveChoice, Routine, RoutineStatement, SessionList, ShowTarget, TemporaryTable,
+    TriggerStatement,
 };
 pub use shardline_value::ColumnCodec;
 pub use staged_write::{
@@ -425,27 +426,6 @@ pub struct ListClauseUnit {
     pub values: Vec<Vec<String>>,
     /// Shard name.
     pub shard: String,
-}
-
-/// SHOW statements that a shard answers and the proxy adjusts for the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShowTarget {
-    /// SHOW TRIGGERS and SHOW CREATE TRIGGER.
-    Triggers,
-    /// SHOW TABLES.
-    Tables,
-    /// SHOW OPEN TABLES.
-    OpenTables,
-    /// SHOW PROCEDURE STATUS, and the like for functions and packages.
-    Routines,
-    /// SHOW INDEX of a table.
-    Indexes(TableName),
-    /// SHOW COLUMNS of a table, and DESCRIBE.
-    Columns(TableName),
-    /// SHOW CREATE VIEW.
-    View(TableName),
-    /// SHOW CREATE FUNCTION.
-    Function(TableName),
 }
 
 /// Statements that the session handles itself.

@@ -99,6 +99,13 @@ impl Frame {
             if self.documents.contains(&variable) { value.into_document() } else { value };
     }
 
+    /// A handler finds NULL in a variable whose assignment has failed. A column keeps its value.
+    pub fn fail_assignment(&mut self, variable: usize) {
+        if variable >= self.row_columns {
+            self.values[variable] = Value::Null.into();
+        }
+    }
+
     /// Evaluates an integer expression locally. `Some(None)` is NULL; `None` needs a server.
     pub fn computed(&self, text: &SqlTemplate) -> Option<Option<i64>> {
         let value = |variable: usize| self.values.get(variable)?.integer();

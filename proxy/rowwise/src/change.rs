@@ -273,16 +273,16 @@ impl<H: Host> Run<'_, H> {
         let (mut done, mut unrounded) = (Assignments::new(), Vec::new());
         for (at, value) in assignments {
             let column = &info.table.columns[*at];
-            let on_old = if value.is_default() {
+            let mut on_old = value.clone();
+            if value.is_default() {
                 let default = self.default_of(&info.table, *at).await?;
-                default.unwrap_or_else(|| Value::implicit_default(column).into())
-            } else if value.value.is_some() {
-                value.clone()
-            } else {
+                on_old = default.unwrap_or_else(|| Value::implicit_default(column).into());
+            }
+            if on_old.value.is_none() && !self.settings.mode.simultaneous_assignment {
                 let earlier = |at| done.iter().rfind(|it| it.0 == at).map(|it| it.1.clone());
-                let sql = self.after_assignments(&value.sql, names, earlier, self.ignores).await;
-                Expression { sql, value: None }
-            };
+                on_old.sql =
+                    self.after_assignments(&on_old.sql, names, earlier, self.ignores).await;
+            }
             unrounded.push(match value.value {
                 Some(_) => on_old.sql.clone(),
                 None => self.unrounded(on_old.sql.clone(), column).await,

@@ -6,7 +6,8 @@ use crate::{
     constraints::{DUPLICATE, is_violation},
     row::{Row, TableInfo},
     source_columns::SourceColumns,
-    sql::{Expression, with_new_row},
+    sql::{Expression, columns_read},
+    upsert::new_values_read,
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -278,16 +279,19 @@ impl<H: Host> Run<'_, H> {
                 .chain(info.parents.iter().flat_map(|it| &it.columns)),
         );
         wanted.extend(keys.iter().flatten().map(|part| part.0));
-        for (_, sql) in &insert.on_duplicate {
-            with_new_row(
-                sql,
-                (&info.table, insert.row_alias.as_deref()),
-                self.settings.mode,
-                |at| {
-                    wanted.push(at);
-                    Sql::new()
-                },
-            );
+        wanted.extend(new_values_read(insert, self.settings.mode));
+        if self.settings.mode.is_mariadb() && !info.used(true, RowEvent::Insert).is_empty() {
+            // A default reads the other columns as they are before a trigger assigns them.
+            let reads_columns = |at: &usize| {
+                let default = info.table.columns[*at].default.as_deref().unwrap_or_default();
+                !columns_read(
+                    default.as_bytes(),
+                    (&info.table, &info.table.name),
+                    self.settings.mode,
+                )
+                .is_empty()
+            };
+            wanted.extend((0..row.len()).filter(|at| row[*at].is_none()).filter(reads_columns));
         }
         if wanted.iter().any(|at| info.table.columns[*at].generated)
             || (server_id(info).is_some() && has_subquery(insert, std::slice::from_ref(row)))

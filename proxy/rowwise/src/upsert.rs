@@ -7,11 +7,26 @@ use crate::{
     sql::{Expression, with_new_row},
 };
 use shardline_model::details::RowEvent;
-use shardline_router::write_statement::{Insert, Sql};
+use shardline_router::{
+    lexer::SqlMode,
+    write_statement::{Insert, Sql},
+};
 use std::collections::BTreeMap;
 
 /// The columns of a unique key, each with its prefix length or 0.
 type UniqueKey = Vec<(usize, u32)>;
+
+/// Returns the columns of the new row that ON DUPLICATE KEY UPDATE reads.
+pub(crate) fn new_values_read(insert: &Insert, mode: SqlMode) -> impl Iterator<Item = usize> {
+    let mut read = Vec::new();
+    for (_, sql) in &insert.on_duplicate {
+        with_new_row(sql, (&insert.table, insert.row_alias.as_deref()), mode, |at| {
+            read.push(at);
+            Sql::new()
+        });
+    }
+    read.into_iter()
+}
 
 impl<H: Host> Run<'_, H> {
     /// Returns the table's unique keys, the primary key first.
@@ -140,6 +155,9 @@ impl<H: Host> Run<'_, H> {
             .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
             .collect();
         self.convert(info, &mut new, &given).await?;
+        if new_values_read(insert, mode).any(|at| info.table.columns[at].generated) {
+            self.generate(info, &mut new).await?;
+        }
         let given = |at: usize| Expression::from(new[at].clone().unwrap_or(Value::Null));
 
         let mut assignments = Vec::new();

@@ -59,9 +59,19 @@ impl<K, V> Default for Memo<K, V> {
 
 impl<K: Ord, V: Clone> Memo<K, V> {
     pub(crate) fn get(&self, version: SchemaVersion, key: &K) -> Option<V> {
+        self.get_within(LIFETIME, version, key)
+    }
+
+    /// Like [`Self::get`], with a shorter lifetime.
+    pub(crate) fn get_within(
+        &self,
+        lifetime: Duration,
+        version: SchemaVersion,
+        key: &K,
+    ) -> Option<V> {
         let entries = self.0.lock();
         let (known, since, value) = entries.get(key)?;
-        (*known == version && since.elapsed() < LIFETIME).then(|| value.clone())
+        (*known == version && since.elapsed() < lifetime).then(|| value.clone())
     }
 
     pub(crate) fn put(&self, version: SchemaVersion, key: K, value: V) {

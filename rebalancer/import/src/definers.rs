@@ -138,12 +138,22 @@ pub(crate) fn restore_recorded(
     }
 }
 
-/// Chooses a definer that the old server has. Returns false if that is the import's own account.
-pub(crate) async fn for_source(object: &mut Object, source: &mut Server) -> Result<bool> {
-    let Some(mut name) = definer_of(object, source) else { return Ok(true) };
+/// Chooses a definer that the old server has or had. Returns false if that is the import's own account.
+pub(crate) async fn for_source(
+    object: &mut Object,
+    source: &mut Server,
+    job: &Job,
+) -> Result<bool> {
+    let Some(name) = definer_of(object, source) else { return Ok(true) };
     if let Some(original) = name.as_account().substituted() {
-        name = SourceName::new(original.user, original.host);
-        object.definition.set_definer(&format!("DEFINER={}", name.in_sql()));
+        let original = SourceName::new(original.user, original.host);
+        object.definition.set_definer(&format!("DEFINER={}", original.in_sql()));
+        return Ok(true);
+    }
+    // It need not be an account: a server also finds one whose host pattern matches it.
+    let clause = object.definition.definer_clause();
+    if job.switch.definers.iter().any(|(_, recorded)| clause == Some(recorded)) {
+        return Ok(true);
     }
     match source.run(format!("SHOW GRANTS FOR {}", name.in_sql())).await {
         Err(error) if error.code() == Some(NO_SUCH_GRANT) => {

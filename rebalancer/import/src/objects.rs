@@ -171,6 +171,7 @@ impl Server {
         &mut self,
         object: &Object,
         dialect: &Dialect,
+        job: &Job,
     ) -> Result<bool> {
         let mut object = object.clone();
         if self.is_shardline() {
@@ -184,14 +185,20 @@ impl Server {
             object.definition.set_or_replace();
         }
         let has_definer =
-            self.side != Side::Source || definers::for_source(&mut object, self).await?;
+            self.side != Side::Source || definers::for_source(&mut object, self, job).await?;
         Ok(self.run_as_definer(object.definition).await? && has_definer)
     }
 
     /// Enables or disables an event. It keeps its definer if the account may, and its settings but for
     /// the collation of its database, which clients are using.
     pub(crate) async fn set_event(&mut self, name: &Name, status: &str) -> Result<()> {
-        let mut event = self.object(ObjectKind::Event, name).await?.definition.with_status(status);
+        let mut event = self.object(ObjectKind::Event, name).await?;
+        if let Some(definer) =
+            definers::definer_of(&event, self).filter(|_| self.side == Side::Cluster)
+        {
+            event.definition.set_definer(&definer.as_account().exact_definer_clause());
+        }
+        let mut event = event.definition.with_status(status);
         event.settings.iter_mut().for_each(|it| it.database_collation.clear());
         self.run_as_definer(event).await.map(drop)
     }

@@ -143,7 +143,7 @@ impl Link {
         tracker: &mut Tracker,
     ) -> Result<()> {
         for trigger in triggers {
-            let created = self.target.create_object(trigger, &self.dialect).await;
+            let created = self.target.create_object(trigger, &self.dialect, &tracker.job).await;
             if !created.map_err(|error| error.during(format!("create trigger {}", trigger.name)))? {
                 tracker.job.note(objects::definer_note(trigger.kind, &trigger.name));
             }

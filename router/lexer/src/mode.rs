@@ -17,6 +17,8 @@ pub struct SqlMode {
     pub no_auto_value_on_zero: bool,
     /// MariaDB reads an empty string literal or parameter as NULL.
     pub empty_string_is_null: bool,
+    /// In an UPDATE on MariaDB, no assignment sees an earlier one.
+    pub simultaneous_assignment: bool,
     /// The oldest server's version, in executable-comment form such as 101100.
     pub server_version: u32,
     /// Strings are in UTF-8 and compared as such. Otherwise only ASCII strings are evaluated.
@@ -35,6 +37,7 @@ impl Default for SqlMode {
             high_not_precedence: false,
             no_auto_value_on_zero: false,
             empty_string_is_null: false,
+            simultaneous_assignment: false,
             server_version: 101_100,
             utf8: true,
             utf8_names: true,
@@ -86,6 +89,7 @@ impl SqlMode {
                 "HIGH_NOT_PRECEDENCE" => mode.high_not_precedence = true,
                 "NO_AUTO_VALUE_ON_ZERO" => mode.no_auto_value_on_zero = true,
                 "EMPTY_STRING_IS_NULL" => mode.empty_string_is_null = true,
+                "SIMULTANEOUS_ASSIGNMENT" => mode.simultaneous_assignment = true,
                 "ANSI" | "DB2" | "MSSQL" | "POSTGRESQL" | "MAXDB" => {
                     mode.ansi_quotes = true;
                     mode.pipes_as_concat = true;

@@ -5,6 +5,27 @@ use shardline_model::details::{RowEvent, TriggerOrder};
 use shardline_model::function::FunctionDependencies;
 use std::ops::Range;
 
+/// SHOW statements that a shard answers and the proxy adjusts for the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ShowTarget {
+    /// SHOW TRIGGERS and SHOW CREATE TRIGGER.
+    Triggers,
+    /// SHOW TABLES.
+    Tables,
+    /// SHOW OPEN TABLES.
+    OpenTables,
+    /// SHOW PROCEDURE STATUS, and the like for functions and packages.
+    Routines,
+    /// SHOW INDEX of a table.
+    Indexes(TableName),
+    /// SHOW COLUMNS of a table, and DESCRIBE.
+    Columns(TableName),
+    /// SHOW CREATE VIEW.
+    View(TableName),
+    /// SHOW CREATE FUNCTION.
+    Function(TableName),
+}
+
 /// Which session list to show.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionList {

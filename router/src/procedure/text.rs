@@ -153,7 +153,12 @@ pub(super) fn statement(
     names: &Names<'_>,
     declared: &dyn Fn(usize) -> bool,
 ) -> Result<SqlTemplate, Refusal> {
-    with_places(&Pieces::of(sql, mode)?, names, AliasScope::All { declared })
+    let pieces = Pieces::of(sql, mode)?;
+    if pieces.is_word(0, "DO") {
+        let list = expression(&sql[pieces.end_of(1)..], mode, names)?;
+        return Ok(SqlTemplate { simple: None, ..list.behind(b"DO ") });
+    }
+    with_places(&pieces, names, AliasScope::All { declared })
 }
 
 /// Finds the variables in a query whose rows are not sent to the client.

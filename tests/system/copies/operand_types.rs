@@ -82,7 +82,7 @@ async fn results(
 }
 
 /// Writes to a table that has the row with id 1.
-const WRITES: [&str; 21] = [
+const WRITES: [&str; 24] = [
     "UPDATE t SET a = a * 1.035, n = a * 1000",
     "UPDATE IGNORE t SET a = 1e9, n = a",
     "UPDATE t SET a = 5, s = CONCAT('now ', a)",
@@ -102,6 +102,9 @@ const WRITES: [&str; 21] = [
     "INSERT INTO t (id, day) VALUES (2, DATE '2020-01-01' + INTERVAL 1 DAY)",
     "INSERT IGNORE INTO t (id, s) VALUES (2, 'much too long a text')",
     "INSERT IGNORE INTO t (id, a, n) VALUES (2, 1e12, a)",
+    "CALL handled()",
+    "INSERT INTO required (id, a, e) VALUES (1, 1, 'x'), (1, 1, 'x') ON DUPLICATE KEY UPDATE n = VALUES(g) + 1",
+    "SET sql_mode = ''; CALL zero_date('0000-00-00'); CALL zero_date('2024-00-05'); SET sql_mode = DEFAULT",
     "INSERT INTO required (id) VALUES (1)",
     "INSERT IGNORE INTO required (id) VALUES (1)",
 ];
@@ -124,7 +127,15 @@ async fn effects(side: &mut Conn, placement: &str) -> Result<Vec<String>> {
          REPLACE INTO log VALUES (NEW.id, 1, CONCAT_WS('|', NEW.a, NEW.e, NEW.g)); \
          IF NEW.a IS NULL THEN SET NEW.a = 9; END IF; END"
             .to_owned(),
+        "CREATE PROCEDURE handled() BEGIN DECLARE a, b, c TINYINT DEFAULT 1; \
+         DECLARE CONTINUE HANDLER FOR SQLEXCEPTION DO a; \
+         SET a = 999; SET b = (SELECT 1 UNION SELECT 2); SELECT n INTO c FROM (SELECT 5 n UNION SELECT 6) two; \
+         INSERT INTO log VALUES (1, 0, CONCAT_WS('|', a, b, c)); END"
+            .to_owned(),
     ];
+    let zero_date =
+        "CREATE PROCEDURE zero_date(d DATE) INSERT INTO log VALUES (d + 0, d > 20240000, d = 0)";
+    sql::run(side, &["SET sql_mode = ''", zero_date, "SET sql_mode = DEFAULT"]).await?;
     sql::run(side, &schema).await?;
 
     let mut all = Vec::new();
@@ -156,6 +167,23 @@ async fn an_assigned_column_is_read_as_it_is_stored() -> Result<()> {
     }
 
     if !is_mysql() {
+        for (side, placement) in [(&mut proxy, sharded), (&mut plain, "")] {
+            let script = [
+                &format!(
+                    "CREATE TABLE d (id INT PRIMARY KEY, a INT, b INT DEFAULT (a + 1)) {placement}"
+                ),
+                "CREATE TRIGGER d_in BEFORE INSERT ON d FOR EACH ROW BEGIN DELETE FROM log; SET NEW.a = 50; END",
+                "CREATE TRIGGER d_up BEFORE UPDATE ON d FOR EACH ROW REPLACE INTO log VALUES (NEW.a, NEW.b, '')",
+                "INSERT INTO d (id, a) VALUES (1, 3), (2, 3), (3, 3)",
+                "UPDATE d SET a = 7, b = DEFAULT WHERE id = 2",
+                "SET sql_mode = 'SIMULTANEOUS_ASSIGNMENT'",
+                "UPDATE d SET a = b, b = a WHERE id = 3",
+            ];
+            sql::run(side, &script).await?;
+            let rows = sql::rows(side, "SELECT a, b FROM d ORDER BY id").await?;
+            assert_eq!(rows, [["50", "4"], ["7", "8"], ["4", "50"]]);
+        }
+
         let create = "CREATE PROCEDURE p() BEGIN DECLARE a CHAR(3) COLLATE DEFAULT DEFAULT 'a'; SELECT COLLATION(a); END";
         for side in [&mut proxy, &mut plain] {
             sql::run(side, &["ALTER DATABASE COLLATE latin1_bin", create]).await?;

@@ -48,12 +48,13 @@ mod slow {
             }
         }
         let before = checksums(&mut client, "d").await?;
+        let options = sql::rows(&mut client, "SHOW CREATE DATABASE d").await?;
         cancel(&cluster, &["backup", "create"], "show", "reading tables", 1).await?;
         let backup = json(&cluster, &["backup", "create"]).await?;
         let restore = ["restore", "start", backup["id"].as_str().context("no id")?];
 
         for (change, restarts) in [
-            ("DO 0", false),
+            ("ALTER DATABASE d COLLATE latin1_bin", false),
             ("UPDATE d.a SET v = 2 WHERE id = 1", true),
             ("INSERT INTO d.c VALUES (1,1),(1,1)", true),
         ] {
@@ -77,6 +78,7 @@ mod slow {
             }
             ends_with(&cluster, 0, &again).await?;
             ensure!(checksums(&mut client, "d").await? == before);
+            assert_eq!(sql::rows(&mut client, "SHOW CREATE DATABASE d").await?, options);
             let log = cluster.process().log_text();
             ensure!(
                 log.contains("resuming the restore")

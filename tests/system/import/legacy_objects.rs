@@ -459,12 +459,18 @@ mod slow {
             &trigger("a", "10.1.%"),
             &trigger("b", "10.1.%"),
             &trigger("c", "10.1.%"),
+            // These are no accounts.
+            &trigger("d", "10.3.0.1"),
+            "CREATE DEFINER = gone@x EVENT shop.orphan ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DO DO 1",
         ];
         source.run(&setup).await?;
         import
             .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
             .await?;
         import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+
+        let of_events = "SELECT definer FROM information_schema.events ORDER BY event_name";
+        assert_eq!(sql::rows(&mut cluster.connect().await?, of_events).await?[1], ["gone@x"]);
 
         let changes = [
             "ALTER DEFINER = job@'10.2.%' EVENT shop.e ENABLE",
@@ -479,12 +485,9 @@ mod slow {
                            ORDER BY trigger_name";
         assert_eq!(
             sql::rows(&mut old, of_triggers).await?.concat(),
-            ["job@10.1.%", "job@10.2.%", "job@%"]
+            ["job@10.1.%", "job@10.2.%", "job@%", "job@10.3.0.1"]
         );
-        assert_eq!(
-            sql::value(&mut old, "SELECT definer FROM information_schema.events").await?,
-            "job@10.2.%"
-        );
+        assert_eq!(sql::rows(&mut old, of_events).await?.concat(), ["job@10.2.%", "gone@x"]);
         Ok(())
     }
 }

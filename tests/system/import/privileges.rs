@@ -125,6 +125,23 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_definers_privilege_on_one_routine_is_listed_as_left_out() -> Result<()> {
+        let (source, (_cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE USER owner ACCOUNT LOCK",
+            "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1",
+            "GRANT EXECUTE ON FUNCTION shop.f TO owner",
+            "CREATE DEFINER = owner VIEW shop.v AS SELECT shop.f() x",
+        ];
+        source.run(&setup).await?;
+        let status =
+            import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        ensure!(status.contains("objects of this definer that need it will fail"), "{status}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn lists_show_nothing_that_only_the_imports_account_sees() -> Result<()> {
         let setup = [
             "CREATE TABLE t (id INT PRIMARY KEY)",

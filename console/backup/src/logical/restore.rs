@@ -128,6 +128,10 @@ pub async fn restore(
                 )
                 .await;
             }
+            // The options may have been changed since the earlier attempt.
+            for database in manifest.databases.iter().filter(|_| saved.is_some()) {
+                Session::for_schema_changes(target).await?.redefine_database(database).await?;
+            }
             let notes =
                 load_tables(kept, manifest.tables.clone(), target, saved.take(), workers, progress)
                     .await?;

@@ -448,6 +448,8 @@ impl TypedValue {
             Kind::Member(number) => number.to_string(),
             Kind::ErrorValue => "0".to_owned(),
             Kind::Null(ref sample) => null_like(&sample.operand()),
+            // A date without a typed literal would be read as a string.
+            Kind::Temporal(_) if self.typed().starts_with('\'') => self.assigned(Storage::Number),
             Kind::Real { is_float: true, .. } => self.bare(),
             _ => self.typed(),
         }

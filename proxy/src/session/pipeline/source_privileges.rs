@@ -30,7 +30,10 @@ use shardline_router::{
     plan::{Plan, Rewrite, Single, TableName, Target},
     privileges::PrivilegeRequirement,
 };
+use std::time::Duration;
 
+/// For how long a table is assumed not to have been replaced by a view.
+const TABLE_LIFETIME: Duration = Duration::from_millis(100);
 /// The errors of `SHOW CREATE FUNCTION` after which no call of that name can succeed.
 const NOT_CALLABLE: [u16; 7] = [1044, 1049, 1059, 1102, 1305, 1370, 1458];
 
@@ -125,7 +128,9 @@ impl SourceCheck {
 
         // Most statements must cost the source no second query.
         let is_database_wide = !has_column_grants && rights.on(&name.database, None) == on_table;
-        if is_in_copy && is_database_wide && shared.memos.source_tables.get(version, name).is_some()
+        if is_in_copy
+            && is_database_wide
+            && shared.memos.source_tables.get_within(TABLE_LIFETIME, version, name).is_some()
         {
             return Ok(false);
         }

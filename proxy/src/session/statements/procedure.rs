@@ -280,7 +280,10 @@ impl Session {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::of_program(1222, b"21000", text).into());
         }
-        if rows.rows.len() > 1 {
+        if let [first, _, ..] = &rows.rows[..] {
+            // A handler sees the first row's values.
+            let cells = self.typed_row(&rows.columns, first);
+            self.put(frame, into.iter().cloned().zip(cells).collect()).await?;
             let text = "Result consisted of more than one row";
             return Err(SqlError::of_program(1172, b"42000", text).into());
         }
@@ -320,7 +323,8 @@ impl Session {
         variable: usize,
         value: &SqlTemplate,
     ) -> Result<(), ProcedureStepError> {
-        let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await?;
+        let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await;
+        let cell = cell.inspect_err(|_| frame.fail_assignment(variable))?;
         self.put(frame, vec![(Target::Local(variable), cell)]).await
     }
 

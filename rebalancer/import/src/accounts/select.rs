@@ -424,6 +424,15 @@ impl<'a> Selector<'a> {
             let privileges = Privileges::ALL - DATA_PRIVILEGES;
             user.rights.revoke(&Grant { privileges, scope: Scope::Everywhere });
             self.grant_databases(&mut user.rights, |database| held.on(database, None));
+        } else if let Some(grants) = self.source.grants.get(name) {
+            for what in grants.unsupported(self.databases()) {
+                let reason = "the cluster has no such privilege; objects of this definer that need it will fail";
+                self.selection.left_out.push((
+                    "grant",
+                    format!("GRANT {what} TO {name}"),
+                    reason.to_owned(),
+                ));
+            }
         }
         let (definer, substitute) = (&name.user, AccountName::of(&user.name));
         let note = format!(

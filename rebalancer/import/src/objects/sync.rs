@@ -172,7 +172,7 @@ impl Pair<'_> {
         if object.kind == ObjectKind::Sequence {
             self.target.free_table_name(&object.name).await?;
         }
-        let has_definer = self.target.create_object(object, self.dialect).await?;
+        let has_definer = self.target.create_object(object, self.dialect, job).await?;
         if let Some(state) = state {
             sequences::set_state(self.target, &object.name, state).await?;
         }
@@ -190,7 +190,7 @@ impl Pair<'_> {
         }
         let mut preserved = event.clone();
         preserved.definition.set_preserved();
-        self.target.create_object(&preserved, self.dialect).await?;
+        self.target.create_object(&preserved, self.dialect, job).await?;
         job.note(format!(
             "Event {} is past its time, so its copy is disabled and preserved.",
             event.name

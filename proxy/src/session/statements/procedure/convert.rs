@@ -275,7 +275,8 @@ impl Session {
             match target {
                 Target::User(name) => self.set_user(&name, &value)?,
                 Target::Local(variable) => {
-                    self.store(frame, variable, value, false).await?;
+                    let stored = self.store(frame, variable, value, false).await;
+                    stored.inspect_err(|_| frame.fail_assignment(variable))?;
                     frame.assigned.insert(variable);
                 }
             }
