@@ -1,6 +1,6 @@
 //! MySQL's `READ ONLY` option of a database. A copy gets it last, since it rejects rows and DDL.
 
-use super::session::Session;
+use super::{manifest::Manifest, session::Session, target::Target};
 use shardline_admin::error::OperationError;
 use shardline_model::sql::quote_identifier;
 
@@ -38,4 +38,24 @@ pub async fn set(
         server.run(&statement(database, is_read_only)).await?;
     }
     Ok(())
+}
+
+/// Makes the databases read-only that were. Nothing in them can change afterwards.
+///
+/// # Errors
+/// A statement fails.
+pub async fn restore_read_only(
+    manifest: &Manifest,
+    target: &Target,
+    restored: &[String],
+) -> Result<Vec<String>, OperationError> {
+    let databases = manifest.databases.iter().filter(|it| is_in(&it.create));
+    let names = databases.map(|it| it.name.clone()).filter(|it| restored.contains(it));
+    let (names, mut session) = (Vec::from_iter(names), Session::open(&target.login).await?);
+    if session.is_mariadb().await? {
+        let note =
+            |name| format!("database {name} is no longer read-only: MariaDB lacks the option");
+        return Ok(names.iter().map(note).collect());
+    }
+    set(&mut session, &names, true).await.map(|()| Vec::new())
 }

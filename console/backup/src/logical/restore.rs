@@ -19,7 +19,6 @@ use super::{
     manifest::{Manifest, TableEntry},
     merge_tables, orphans,
     progress::Progress,
-    read_only,
     replace::{self, Replacement},
     server_settings::stopword_notes,
     session::{Login, Session},
@@ -154,26 +153,6 @@ pub async fn restore(
         manifest.tables.iter().filter(|it| it.definition().has_limited_history_partitions());
     notes.extend(limited.map(|it| history_partitions_note(&it.full_name())));
     Ok(Restored { notes, events })
-}
-
-/// Makes the databases read-only that were. Nothing in them can change afterwards.
-///
-/// # Errors
-/// A statement fails.
-pub async fn restore_read_only(
-    manifest: &Manifest,
-    target: &Target,
-    restored: &[String],
-) -> Result<Vec<String>, OperationError> {
-    let databases = manifest.databases.iter().filter(|it| read_only::is_in(&it.create));
-    let names = databases.map(|it| it.name.clone()).filter(|it| restored.contains(it));
-    let (names, mut session) = (Vec::from_iter(names), Session::open(&target.login).await?);
-    if session.is_mariadb().await? {
-        let note =
-            |name| format!("database {name} is no longer read-only: MariaDB lacks the option");
-        return Ok(names.iter().map(note).collect());
-    }
-    read_only::set(&mut session, &names, true).await.map(|()| Vec::new())
 }
 
 async fn overwrite(
