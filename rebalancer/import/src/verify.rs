@@ -120,6 +120,8 @@ impl Link {
                 Box::pin(self.replace_differing_programs(tracker)).await?;
                 self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
+            } else {
+                self.sync_objects(tracker).await?;
             }
             Ok(())
         };
@@ -198,7 +200,10 @@ impl Link {
     }
 
     /// Returns the routines, views and events whose statements or settings differ, but for their definers and an event's status.
-    async fn differing_objects(&mut self, database: &str) -> Result<Vec<(ObjectKind, Name)>> {
+    pub(crate) async fn differing_objects(
+        &mut self,
+        database: &str,
+    ) -> Result<Vec<(ObjectKind, Name)>> {
         let mut differing = Vec::new();
         for kind in
             [ObjectKind::Function, ObjectKind::Procedure, ObjectKind::View, ObjectKind::Event]

@@ -246,4 +246,49 @@ mod slow {
         ensure!(sql::value(&mut client, "SELECT n FROM shop.entry WHERE id = 2").await? == "7");
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_keeps_the_clusters_objects_over_direct_changes() -> Result<()> {
+        let (source, (cluster, import)) =
+            tokio::try_join!(Source::start("shop"), super::cluster(1))?;
+        let setup = [
+            "SET GLOBAL log_bin_trust_function_creators = ON",
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE t (id INT PRIMARY KEY, v INT)",
+            "CREATE VIEW changed AS SELECT 1 x",
+            "CREATE VIEW dropped AS SELECT 1 x",
+            "CREATE FUNCTION fee() RETURNS INT DETERMINISTIC RETURN 1",
+            "CREATE PROCEDURE own() SELECT 1",
+            "CREATE EVENT e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
+        ];
+        source.run(&setup).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+        import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+        let in_cluster = ["USE shop", "DROP PROCEDURE own", "CREATE PROCEDURE own() SELECT 2"];
+        sql::run(&mut cluster.connect().await?, &in_cluster).await?;
+        import.ends_with(0, "verify 1").await?;
+
+        let direct = [
+            "USE shop",
+            "CREATE OR REPLACE VIEW changed AS SELECT 2 x",
+            "DROP VIEW dropped",
+            "DROP FUNCTION fee",
+            "CREATE FUNCTION fee() RETURNS INT DETERMINISTIC RETURN 2",
+            "ALTER EVENT e DO DO 2",
+            "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
+        ];
+        source.run(&direct).await?;
+        let status = import.ends_with(0, "rollback 1 --yes").await?;
+        ensure!(status.matches("differed from the cluster's").count() == 5, "{status}");
+
+        let mut old = source.server.connect().await?;
+        let all = "SELECT changed.x, dropped.x, shop.fee(), \
+                   (SELECT event_definition FROM information_schema.events), \
+                   (SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'shop') \
+                   FROM shop.changed, shop.dropped";
+        assert_eq!(sql::rows(&mut old, all).await?, [["1", "1", "1", "DO 1", "0"]]);
+        assert_eq!(sql::value(&mut old, "CALL shop.own()").await?, "2");
+        Ok(())
+    }
 }

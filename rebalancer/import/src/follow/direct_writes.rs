@@ -7,7 +7,7 @@
 use super::statement::{self, Effect};
 use crate::{
     error::{ImportError, Result},
-    job::{Job, LISTED_MAX, Name, Position, Request},
+    job::{Job, LISTED_MAX, Name, ObjectKind, Position, Request},
     link::Link,
     objects,
     server::Server,
@@ -36,6 +36,8 @@ pub(super) struct Scan {
     decoder: Decoder,
     /// The tables that the open transaction has changed. `None` may be any.
     tables: BTreeSet<Option<Name>>,
+    /// The views and stored programs that anyone has changed, and that are not compared yet.
+    objects: BTreeSet<(ObjectKind, Name)>,
 }
 
 impl Scan {
@@ -91,6 +93,13 @@ impl Scan {
                 {
                     self.tables.extend(names.into_iter().map(Some));
                     self.commit(at, job);
+                }
+            }
+            EventBody::Query(query) => {
+                if let Effect::Objects(kind, names) = statement::effect(&query, databases, false)
+                    && kind != ObjectKind::Sequence
+                {
+                    self.objects.extend(names.into_iter().map(|name| (kind, name)));
                 }
             }
             EventBody::Rows(rows) => {
@@ -151,12 +160,17 @@ impl Link {
                     stream: address.stream(&from).await?,
                     decoder: Decoder::new(Checksum::Crc32),
                     tables: BTreeSet::new(),
+                    objects: BTreeSet::new(),
                 },
             };
             scan.read(from.clone(), &end, job).await.map(|()| scan)
         };
         match scanned.await {
-            Ok(scan) if !end.precedes(&from) => self.follower.scan = Some(scan),
+            Ok(mut scan) if !end.precedes(&from) => {
+                Box::pin(self.undo_direct_definitions(&std::mem::take(&mut scan.objects), job))
+                    .await?;
+                self.follower.scan = Some(scan);
+            }
             Ok(_) | Err(Error::Purged(_)) => {
                 job.note(format!("The old server's binlog from {from} is gone, so a client may have written to any table."));
                 job.switch.written_directly.insert(None);
