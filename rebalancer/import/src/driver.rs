@@ -375,7 +375,7 @@ fn refuse_inexact_copy(job: &Job, catalog: &Catalog) -> Result<()> {
 async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
     let mut link = Link::open(tracker).await?;
     drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
-    link.find_direct_writes(&mut tracker.job).await?;
+    link.find_direct_writes(tracker).await?;
     match link.catch_up(tracker).await {
         Err(ImportError::DirectWrites(_)) => {
             tracker

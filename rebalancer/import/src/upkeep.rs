@@ -40,7 +40,7 @@ impl Upkeep {
             return Ok(());
         }
         if link.target.side == Side::Source {
-            return link.find_direct_writes(&mut tracker.job).await;
+            return link.find_direct_writes(tracker).await;
         }
         if !link.follower.has_current_accounts {
             link.import_accounts(tracker).await?;

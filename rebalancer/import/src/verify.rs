@@ -100,7 +100,7 @@ impl Link {
         tracker.owes_verification =
             is_conclusive && std::mem::take(&mut tracker.job.checkpoint.is_suspect);
         self.follower.has_cascaded = false;
-        self.find_direct_writes(&mut tracker.job).await?;
+        self.find_direct_writes(tracker).await?;
         let verified = async {
             let names = |tables: Vec<crate::tables::Listed>| {
                 BTreeSet::from_iter(tables.into_iter().map(|it| it.name))

@@ -261,6 +261,10 @@ mod slow {
             "CREATE FUNCTION fee() RETURNS INT DETERMINISTIC RETURN 1",
             "CREATE PROCEDURE own() SELECT 1",
             "CREATE EVENT e ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
+            "CREATE USER weak ACCOUNT LOCK",
+            "CREATE USER strong ACCOUNT LOCK",
+            "CREATE DEFINER = weak EVENT off ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
+            "CREATE DEFINER = weak PROCEDURE owned() DO 1",
         ];
         source.run(&setup).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
@@ -276,18 +280,24 @@ mod slow {
             "DROP FUNCTION fee",
             "CREATE FUNCTION fee() RETURNS INT DETERMINISTIC RETURN 2",
             "ALTER EVENT e DO DO 2",
+            "ALTER DEFINER = weak EVENT off ENABLE",
+            "DROP PROCEDURE owned",
+            "CREATE DEFINER = strong PROCEDURE owned() DO 1",
             "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
         ];
         source.run(&direct).await?;
         let status = import.ends_with(0, "rollback 1 --yes").await?;
-        ensure!(status.matches("differed from the cluster's").count() == 5, "{status}");
+        ensure!(status.matches("differed from the cluster's").count() == 7, "{status}");
 
         let mut old = source.server.connect().await?;
         let all = "SELECT changed.x, dropped.x, shop.fee(), \
-                   (SELECT event_definition FROM information_schema.events), \
+                   (SELECT GROUP_CONCAT(DISTINCT event_definition, status) FROM information_schema.events), \
                    (SELECT COUNT(*) FROM information_schema.triggers WHERE trigger_schema = 'shop') \
                    FROM shop.changed, shop.dropped";
-        assert_eq!(sql::rows(&mut old, all).await?, [["1", "1", "1", "DO 1", "0"]]);
+        assert_eq!(sql::rows(&mut old, all).await?, [["1", "1", "1", "DO 1DISABLED", "0"]]);
+        let definer =
+            "SELECT definer FROM information_schema.routines WHERE routine_name = 'owned'";
+        assert_ne!(sql::value(&mut old, definer).await?, "strong@%");
         assert_eq!(sql::value(&mut old, "CALL shop.own()").await?, "2");
         Ok(())
     }

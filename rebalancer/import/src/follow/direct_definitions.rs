@@ -4,11 +4,13 @@
 //! The binlog does not show whose statement it was, so each object that it names is compared.
 
 use crate::{
-    error::Result,
+    definers::{definer_of, has_definer_of},
+    error::{ImportError, Result},
     job::{Job, Name, ObjectKind},
     link::Link,
     server::Server,
 };
+use shardline_model::catalog::Catalog;
 use std::collections::BTreeSet;
 
 async fn names(server: &mut Server, database: &str, kind: ObjectKind) -> Result<BTreeSet<Name>> {
@@ -20,6 +22,7 @@ impl Link {
     pub(super) async fn undo_direct_definitions(
         &mut self,
         changed: &BTreeSet<(ObjectKind, Name)>,
+        catalog: &Catalog,
         job: &mut Job,
     ) -> Result<()> {
         for database in BTreeSet::from_iter(changed.iter().map(|(_, name)| &name.0)) {
@@ -30,6 +33,16 @@ impl Link {
                     ObjectKind::Trigger => BTreeSet::new(),
                     _ => names(&mut self.origin, database, kind).await?,
                 };
+                let is_changed = |name: &&Name| {
+                    changed
+                        .iter()
+                        .any(|it| it.0 == kind && it.1.1.to_lowercase() == name.1.to_lowercase())
+                };
+                for name in present.intersection(&wanted).filter(is_changed) {
+                    if self.has_other_definer_or_status(kind, name, catalog, job).await? {
+                        differing.insert((kind, name.clone()));
+                    }
+                }
                 differing
                     .extend(present.symmetric_difference(&wanted).map(|it| (kind, it.clone())));
             }
@@ -46,6 +59,35 @@ impl Link {
             }
         }
         Ok(())
+    }
+
+    /// The import's own account may stand in for a definer, and it leaves every event disabled.
+    async fn has_other_definer_or_status(
+        &mut self,
+        kind: ObjectKind,
+        name: &Name,
+        catalog: &Catalog,
+        job: &Job,
+    ) -> Result<bool> {
+        if kind == ObjectKind::Event {
+            let events = self.target.objects(&name.0, kind).await?;
+            if events.iter().any(|(it, status)| it == name && status == "ENABLED") {
+                return Ok(true);
+            }
+        }
+        let both = async {
+            Ok::<_, ImportError>((
+                self.origin.object(kind, name).await?,
+                self.target.object(kind, name).await?,
+            ))
+        };
+        let (wanted, found) = match both.await {
+            Err(error) if error.is_rejection() => return Ok(false),
+            both => both?,
+        };
+        let is_own =
+            definer_of(&found, &self.target).is_some_and(|it| it.user == job.settings.source.user);
+        Ok(!is_own && !has_definer_of(&wanted, &found, &self.origin, catalog, job.id))
     }
 
     async fn undo_direct_definition(

@@ -95,13 +95,13 @@ impl Scan {
                     self.commit(at, job);
                 }
             }
-            EventBody::Query(query) => {
-                if let Effect::Objects(kind, names) = statement::effect(&query, databases, false)
-                    && kind != ObjectKind::Sequence
-                {
+            EventBody::Query(query) => match statement::effect(&query, databases, false) {
+                Effect::Objects(kind, names) if kind != ObjectKind::Sequence => {
                     self.objects.extend(names.into_iter().map(|name| (kind, name)));
                 }
-            }
+                Effect::EventStatus(name) => drop(self.objects.insert((ObjectKind::Event, name))),
+                _ => {}
+            },
             EventBody::Rows(rows) => {
                 let name = Name(rows.table().database.to_string(), rows.table().table.to_string());
                 if databases.contains(&name.0) && !job.checkpoint.partial.contains(&name) {
@@ -148,7 +148,8 @@ impl Server {
 
 impl Link {
     /// Records the direct writes so far, if the old server is the target.
-    pub(crate) async fn find_direct_writes(&mut self, job: &mut Job) -> Result<()> {
+    pub(crate) async fn find_direct_writes(&mut self, tracker: &mut Tracker) -> Result<()> {
+        let (importer, job) = (&tracker.importer, &mut tracker.job);
         let from = job.switch.scanned_to.clone().filter(|_| self.target.side == Side::Source);
         let Some(from) = from else { return Ok(()) };
         let (end, address) =
@@ -167,8 +168,12 @@ impl Link {
         };
         match scanned.await {
             Ok(mut scan) if !end.precedes(&from) => {
-                Box::pin(self.undo_direct_definitions(&std::mem::take(&mut scan.objects), job))
-                    .await?;
+                Box::pin(self.undo_direct_definitions(
+                    &std::mem::take(&mut scan.objects),
+                    &importer.catalog(),
+                    job,
+                ))
+                .await?;
                 self.follower.scan = Some(scan);
             }
             Ok(_) | Err(Error::Purged(_)) => {
@@ -188,7 +193,7 @@ impl Link {
         tables: &[Name],
         tracker: &mut Tracker,
     ) -> Result<()> {
-        Box::pin(self.find_direct_writes(&mut tracker.job)).await?;
+        Box::pin(self.find_direct_writes(tracker)).await?;
         let written = &tracker.job.switch.written_directly;
         if written.is_empty() {
             return Ok(());

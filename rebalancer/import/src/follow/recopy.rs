@@ -53,7 +53,7 @@ impl Link {
             };
             self.copy_table(name, Key::new(), writers, tracker).await?;
         }
-        self.find_direct_writes(&mut tracker.job).await?;
+        self.find_direct_writes(tracker).await?;
 
         let (until, checkpoint) = (self.log.end().await?, &mut tracker.job.checkpoint);
         checkpoint.partial.clear();
