@@ -5,7 +5,13 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use shardline_base::Shutdown;
 use shardline_sim::Random;
 use shardline_tests::{cluster::Cluster, sql};
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 const SCHEMA: [&str; 7] = [
     "ALTER TABLE bank.journal ADD FOREIGN KEY (source) REFERENCES bank.account (id)",
@@ -22,15 +28,29 @@ const SCHEMA: [&str; 7] = [
      FOREIGN KEY (customer) REFERENCES customer (id)) SHARD BY HASH (id)",
 ];
 const PATIENCE: Duration = Duration::from_secs(25);
+/// The racers go on to the next customer after this many statements, however slow the machine is.
+const STATEMENTS_PER_CUSTOMER: u64 = 32;
+
+/// What all racers have done.
+#[derive(Default)]
+pub(crate) struct Progress {
+    statements: AtomicU64,
+    deleted_parents: AtomicU64,
+}
+
+impl Progress {
+    pub(crate) fn has_deleted_parent(&self) -> bool {
+        self.deleted_parents.load(Ordering::Relaxed) > 0
+    }
+}
 
 pub(crate) async fn create(cluster: &Cluster) -> Result<()> {
     sql::run(&mut cluster.connect(0).await?, &SCHEMA).await
 }
 
 /// Inserts and deletes a few customers at a time and their children. A customer's id is not used again
-/// later, so an orphan stays one. Returns how many customers it deleted.
-pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64 {
-    let (begun, mut deleted) = (std::time::Instant::now(), 0);
+/// later, so an orphan stays one.
+pub(crate) async fn race(proxy: Opts, mut random: Random, progress: Arc<Progress>, stop: Shutdown) {
     while !stop.is_triggered() {
         let Ok(Ok(mut client)) = tokio::time::timeout(PATIENCE, Conn::new(proxy.clone())).await
         else {
@@ -38,7 +58,8 @@ pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64
             continue;
         };
         while !stop.is_triggered() {
-            let (customer, id) = (begun.elapsed().as_millis() / 200, random.next() >> 1);
+            let number = progress.statements.fetch_add(1, Ordering::Relaxed);
+            let (customer, id) = (number / STATEMENTS_PER_CUSTOMER, random.next() >> 1);
             let statement = match random.below(10) {
                 0..3 => format!("INSERT IGNORE INTO bank.customer VALUES ({customer})"),
                 3..6 => format!("INSERT INTO bank.card VALUES ({id}, {customer})"),
@@ -48,7 +69,7 @@ pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64
             };
             match tokio::time::timeout(PATIENCE, client.query_drop(&statement)).await {
                 Ok(Ok(())) if statement.contains("FROM bank.customer") => {
-                    deleted += client.affected_rows()
+                    progress.deleted_parents.fetch_add(client.affected_rows(), Ordering::Relaxed);
                 }
                 Ok(Ok(()) | Err(mysql_async::Error::Server(_))) => {}
                 _ => break,
@@ -56,7 +77,6 @@ pub(crate) async fn race(proxy: Opts, mut random: Random, stop: Shutdown) -> u64
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
-    deleted
 }
 
 /// Checks that no row is an orphan, and that the audit table has each journal row once.

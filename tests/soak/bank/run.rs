@@ -96,24 +96,24 @@ async fn run(extra: Extra) -> Result<()> {
         Extra::Replica => Some(Follower::start(&day.cluster).await?),
         Extra::None | Extra::Constraints => None,
     };
+    let progress = Arc::new(constraints::Progress::default());
     let racers = (0..if has_constraints { 4 } else { 0 }).map(|number| {
         let proxy = day.cluster.options(number % 2).into();
-        tokio::spawn(constraints::race(proxy, Random::new(day.random.next()), day.stop.clone()))
+        let random = Random::new(day.random.next());
+        tokio::spawn(constraints::race(proxy, random, progress.clone(), day.stop.clone()))
     });
     let racers: Vec<_> = racers.collect();
     let outcome = async {
-        day.run(seconds).await?;
+        day.run(seconds, has_constraints.then_some(&progress)).await?;
         if let Some(replica) = replica {
             replica.check(&day.cluster).await?;
         }
         if !has_constraints {
             return Ok(());
         }
-        let mut deleted = 0;
         for racer in racers {
-            deleted += racer.await?;
+            racer.await?;
         }
-        ensure!(deleted > 0, "no parent row was deleted");
         constraints::check(&day.cluster).await
     };
     let outcome = outcome.await;
@@ -186,8 +186,9 @@ impl Day {
         Day { cluster, bank, random, logs, uptime, stop, tellers, readers, watch, done }
     }
 
-    async fn run(&mut self, seconds: u64) -> Result<()> {
-        // How often each fault point must be reached; a short run is one round, whatever it reaches.
+    /// Runs rounds for at least `seconds`, and until the `racers` have deleted a parent row.
+    async fn run(&mut self, seconds: u64, racers: Option<&constraints::Progress>) -> Result<()> {
+        // How often each fault point must be reached; a short run need not reach any.
         let (times, each) = match seconds {
             ..SECONDS => (0, 0),
             SECONDS..LONG_SECONDS => (1, 0),
@@ -201,7 +202,10 @@ impl Day {
             self.round(if is_overtime { Round::Points } else { *round }).await?;
             self.calm().await?;
             self.check_tellers().await?;
-            let missing = self.hits().missing(times, each);
+            let mut missing = self.hits().missing(times, each);
+            if racers.is_some_and(|it| !it.has_deleted_parent()) {
+                missing.push("the deletion of a parent row");
+            }
             if begun.elapsed() >= wanted && missing.is_empty() {
                 break;
             }
