@@ -7,7 +7,7 @@ use crate::{
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use shardline_admin::error::OperationError;
+use shardline_admin::{error::OperationError, server::Server};
 use shardline_base::{Shutdown, unix_s};
 use shardline_cdc::{CdcError, identity, mark::Markers, status::Status, store::Store};
 use shardline_model::{
@@ -29,6 +29,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 const MOVE_MAX: Duration = Duration::from_secs(3_600);
 /// A binlog that does not catch up within this time is reported as behind.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
+/// The named lock on the first shard under which a binlog is created or deleted. The shards keep the marks
+/// of the last binlog that prepared them, so the catalog must get the same one.
+const SETUP_LOCK: &str = "shardline binlog setup";
 /// The variables that the merger needs on every shard. `gtid_mode` is MySQL's.
 const REQUIRED: [(&str, &str); 5] = [
     ("log_bin", "ON"),
@@ -79,6 +82,14 @@ pub struct BinlogRequest {
 
 pub(crate) fn failed(error: CdcError) -> OperationError {
     OperationError::unavailable("binlog", error.to_string())
+}
+
+fn busy_setup() -> OperationError {
+    OperationError::precondition(
+        "busy",
+        "another command is enabling or disabling the cluster binlog",
+    )
+    .hint("see `shardline cdc status`, and retry")
 }
 
 fn checked<T: PartialOrd + std::fmt::Display>(
@@ -167,6 +178,10 @@ impl ControlPlane {
         &self,
         request: &BinlogRequest,
     ) -> Result<BinlogView, OperationError> {
+        let lock = match self.binlog.settings() {
+            None => Some(self.lock_binlog_setup().await?),
+            Some(_) => None,
+        };
         let catalog = self.catalog();
         let (old, version) = catalog.binlog().unzip();
         let keep_hours = request.keep_hours.or(old.map(|it| it.keep_hours)).unwrap_or(KEEP_HOURS.0);
@@ -182,15 +197,39 @@ impl ControlPlane {
         let shard = shard.map(|shard| shard.id);
         let current = match old {
             Some(old) => old,
-            None => self.new_binlog(&catalog, shard).await?,
+            None if lock.is_some() => self.new_binlog(&catalog, shard).await?,
+            None => return Err(busy_setup()),
         };
         let settings = BinlogSettings { keep_hours, max_mib, ..current };
         if old != Some(settings) {
             self.keep(KIND, KIND, version, &settings).await?;
         }
+        drop(lock);
         self.move_binlog(shard).await?;
         self.binlog.caught_up(WAIT_MAX).await.map_err(failed)?;
         Ok(self.binlog_view().await)
+    }
+
+    /// Returns the connection that holds [`SETUP_LOCK`], once the catalog shows what its last holder did.
+    async fn lock_binlog_setup(&self) -> Result<Server, OperationError> {
+        let catalog = self.catalog();
+        let first = catalog.shards.values().next();
+        let first =
+            first.ok_or_else(|| OperationError::precondition("no_data", "no shard takes data"))?;
+        let mut server = self.server(&first.name, &first.primary).await?;
+        let lock = format!("SELECT 1 FROM DUAL WHERE GET_LOCK('{SETUP_LOCK}', 1)");
+        let deadline = Instant::now() + WAIT_MAX;
+        while Instant::now() < deadline {
+            let is_locked = !server.rows(&lock).await?.is_empty();
+            let status = self.meta.cluster_status().await.map_err(|error| {
+                OperationError::unavailable("metadata", shardline_base::chain(&error))
+            })?;
+            if is_locked && status.epoch <= self.meta.catalog().epoch {
+                return Ok(server);
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+        Err(busy_setup())
     }
 
     /// Checks the cluster, and prepares its shards for a new binlog.
@@ -323,6 +362,8 @@ impl ControlPlane {
     /// # Errors
     /// An import needs it for a rollback, or the metadata service is unavailable.
     pub async fn disable_binlog(&self) -> Result<BinlogView, OperationError> {
+        // This must work while the first shard is down, and then nothing can create a binlog.
+        let _lock = self.lock_binlog_setup().await.ok();
         let catalog = self.catalog();
         let Some((settings, version)) = catalog.binlog() else {
             return Ok(self.binlog_view().await);

@@ -68,3 +68,17 @@ async fn positions_survive_rebalancing_switchovers_and_restarts() -> Result<()> 
     }
     replica.compare(&mut client, "d").await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_commands_leave_one_working_binlog() -> Result<()> {
+    let (cluster, mut client) = start(&["--shards", "2"], &[]).await?;
+    let enable = || ends_with(&cluster, 0, &["cdc", "enable"]);
+    for round in 0..3 {
+        ends_with(&cluster, 0, &["cdc", "disable", "--yes"]).await?;
+        tokio::try_join!(enable(), enable(), enable())?;
+        sql::run(&mut client, &[format!("CREATE TABLE t{round} (id INT PRIMARY KEY)")]).await?;
+        let status = json(&cluster, &["cdc", "status"]).await?;
+        ensure!(status["problem"].is_null() && status["position"].is_string(), "{status}");
+    }
+    Ok(())
+}
