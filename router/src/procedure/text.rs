@@ -30,6 +30,8 @@ pub struct SqlTemplate {
     pub destinations: Vec<Option<Destination>>,
     /// Each variable that is compared with a column, and that column.
     pub compared: Vec<(usize, Destination)>,
+    /// Each variable that is compared with another variable, and that one.
+    pub compared_variables: Vec<(usize, usize)>,
     /// Whether it reads a column, or has a `COLLATE` clause.
     pub has_other_collations: bool,
 }
@@ -207,6 +209,7 @@ fn with_places(
         items: Vec::new(),
         converted: BTreeMap::new(),
         compared: BTreeMap::new(),
+        compared_pieces: Vec::new(),
         tables: Vec::new(),
         has_other_collations: false,
         destinations,
@@ -256,6 +259,8 @@ struct VariableFinder<'a> {
     converted: BTreeMap<usize, ValueForm>,
     /// Pieces that are compared, each with the name of the other operand if that is a column.
     compared: BTreeMap<usize, Option<String>>,
+    /// Pieces that are compared with another name, and the piece of that name.
+    compared_pieces: Vec<(usize, usize)>,
     /// The parts of the name of each table.
     tables: Vec<Vec<String>>,
     has_other_collations: bool,
@@ -309,6 +314,7 @@ impl VariableFinder<'_> {
         for piece in values.into_iter().filter_map(place) {
             self.bare.insert((piece, true));
             self.compared.insert(piece, self.column_name(other));
+            self.compared_pieces.extend(place(other).map(|other| (piece, other)));
         }
     }
 
@@ -398,8 +404,12 @@ impl VariableFinder<'_> {
                 Destination::named(column.clone()?, self.tables.clone()),
             ))
         });
+        let variable = |piece: &usize| Some(self.found.get(piece)?.0);
+        let pairs =
+            self.compared_pieces.iter().filter_map(|it| variable(&it.0).zip(variable(&it.1)));
         SqlTemplate {
             parts,
+            compared_variables: pairs.collect(),
             simple: None,
             destinations,
             compared: compared.collect(),

@@ -222,3 +222,21 @@ mod slow {
         Ok(())
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_date_variable_compares_with_any_string_variable() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let create =
+        "CREATE PROCEDURE p(d DATE, s VARCHAR(20)) SELECT d = s, s < d, d <=> s, d IN (s, s)";
+    let mut answers = Vec::new();
+    for (mut side, _) in sides(&cluster).await? {
+        side.query_drop(create).await?;
+        let mut rows = Vec::new();
+        for text in ["abc", "", "2020-1-2", "2020-01-02", "2020-13-01", "0000-00-00"] {
+            rows.extend(sql::rows(&mut side, &format!("CALL p('2020-01-02', '{text}')")).await?);
+        }
+        answers.push(rows);
+    }
+    assert_eq!(answers[0], answers[1]);
+    Ok(())
+}

@@ -123,6 +123,15 @@ impl Frame {
         text: &SqlTemplate,
         catalog: &Catalog,
     ) -> Option<String> {
+        let pairs = text.compared_variables.iter().filter(|pair| pair.0 == it.variable);
+        if !self.strings.is_mariadb
+            && it.form == ValueForm::Compared
+            && pairs.map(|pair| &self.values[pair.1]).any(|date| it.value.is_invalid_date_for(date))
+        {
+            // Only a nondeterministic function keeps the server from folding it.
+            return Some(format!("IF(RAND() < 2, {}, NULL)", it.value.typed()));
+        }
+
         let others = Vec::from_iter(text.compared.iter().filter(|other| other.0 == it.variable));
         let columns = match (it.form, it.destination) {
             (ValueForm::Compared, None) => None,

@@ -1,6 +1,9 @@
 //! Where a value's plain literal would mean something else than the value.
 
-use super::{DataType, Storage, TypedValue, Value, typed::Kind};
+use super::{
+    DataType, Storage, TypedValue, Value,
+    typed::{Kind, has_valid_date},
+};
 use shardline_model::catalog::Column;
 
 impl TypedValue {
@@ -22,6 +25,15 @@ impl TypedValue {
             _ => return None,
         };
         (columns.is_empty() || !has_same_type).then(|| self.typed())
+    }
+
+    /// Whether MySQL may reject it as a constant in a comparison with the date `other`. As a variable, it
+    /// would compare as the zero date.
+    pub(crate) fn is_invalid_date_for(&self, other: &Self) -> bool {
+        matches!(other.kind, Kind::Temporal(word) if word != "TIME")
+            && !matches!(self.kind, Kind::Temporal(_))
+            && matches!(self.literal, Value::Text(_))
+            && !has_valid_date(&self.bare())
     }
 
     /// Whether it has a width or a scale that only a function's result can have.

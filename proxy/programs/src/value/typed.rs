@@ -519,7 +519,7 @@ pub fn kept_by_cursor(column: &ColumnDefinition, value: &[u8]) -> Option<String>
 }
 
 /// Whether a quoted date or time has a typed literal in every SQL mode.
-fn has_valid_date(quoted: &str) -> bool {
+pub(super) fn has_valid_date(quoted: &str) -> bool {
     quoted.get(1..11).is_some_and(|it| it.parse::<jiff::civil::Date>().is_ok())
 }
 
