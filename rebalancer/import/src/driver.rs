@@ -389,13 +389,15 @@ async fn restore_triggers(tracker: &mut Tracker) -> Result<()> {
     link.create_triggers(&triggers, tracker).await
 }
 
-/// Removes the records of accounts, cascades and rehearsals, and the cluster binlog if only this import needed it.
+/// Removes the import's auxiliary records, and the cluster binlog if only this import needed it.
 async fn forget(tracker: &mut Tracker) -> Result<()> {
     let (importer, id) = (tracker.importer.clone(), tracker.job.id);
     accounts::forget(&importer, id).await?;
     let catalog = importer.fresh_catalog().await?;
-    if let Some(change) = crate::follow::cascades::forget(&catalog, id) {
-        importer.meta.propose(change).await?;
+    for kind in [crate::follow::cascades::KIND, crate::switch::suspended_events::KIND] {
+        if let Some(change) = crate::job::forget(&catalog, kind, id) {
+            importer.meta.propose(change).await?;
+        }
     }
     for (name, from) in rehearsal::records(&catalog, id) {
         let kind = rehearsal::KIND.to_owned();

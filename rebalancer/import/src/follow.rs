@@ -49,9 +49,6 @@ const READ_WAIT: Duration = Duration::from_secs(1);
 pub(crate) struct Follower {
     reader: Option<Reader>,
     scan: Option<direct_writes::Scan>,
-    /// The old server's definitions that differed from the cluster's, and have been replaced.
-    replaced:
-        std::collections::BTreeMap<(crate::job::ObjectKind, crate::job::Name), Option<String>>,
     /// The end of the binlog when the reader was opened, until a batch has been read from it. The target
     /// may have rows up to there, and a shorter batch would put older states beside them.
     resumed_before: Option<Position>,

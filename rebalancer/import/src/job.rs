@@ -361,6 +361,13 @@ pub fn put(kind: &str, name: String, from: Option<Epoch>, value: &impl Serialize
     Change::PutRecord { kind: kind.to_owned(), name, from, text }
 }
 
+/// The change that removes an import's record of this kind, if it has one.
+pub(crate) fn forget(catalog: &Catalog, kind: &str, id: u32) -> Option<Change> {
+    let name = id.to_string();
+    let from = catalog.records.get(kind)?.get(&name)?.version;
+    Some(Change::DropRecord { kind: kind.to_owned(), name, from })
+}
+
 /// Cuts a text that is stored in a list.
 pub(crate) fn shortened(mut text: String) -> String {
     if text.len() > TEXT_BYTES_MAX {
@@ -371,6 +378,10 @@ pub(crate) fn shortened(mut text: String) -> String {
 }
 
 impl Job {
+    pub(crate) fn is_left_out(&self, kind: ObjectKind, name: &Name) -> bool {
+        self.left_out.iter().any(|it| it.kind == kind.word() && it.name == name.to_string())
+    }
+
     /// Creates an import that has not begun.
     pub fn new(id: u32, settings: Settings, created_unix_s: u64) -> Self {
         Self {

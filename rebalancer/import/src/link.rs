@@ -104,6 +104,8 @@ impl Link {
         tracker: &mut Tracker,
     ) -> Result<()> {
         tracker.importer.fresh_catalog().await?;
+        // What a client has changed must be noted before it is replaced.
+        Box::pin(self.find_direct_writes(tracker)).await?;
         let pair =
             Pair { origin: &mut self.origin, target: &mut self.target, dialect: &self.dialect };
         Box::pin(objects::sync(pair, kinds, &mut tracker.job, &tracker.importer.meta)).await

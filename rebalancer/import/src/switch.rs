@@ -5,12 +5,13 @@
 //! first, and [`settle`] then gives each side the state that its role needs, also after a crash.
 
 pub(crate) mod counters;
-mod events;
+pub(crate) mod events;
+pub(crate) mod suspended_events;
 
 use crate::{
     definers,
     error::{ImportError, Result},
-    job::{Checkpoint, Job, LeftOut, Name, ObjectKind, OldServer, State},
+    job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
     link::Link,
     objects::{self, Object},
     other_databases, rehearsal,
@@ -24,7 +25,11 @@ use shardline_model::{
     import::{ImportRoute, Side},
 };
 use shardline_router::utf8_literal;
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+use suspended_events::SuspendedEvents;
 
 /// The target must be this close behind before statements are held.
 const LAG_MAX: Duration = Duration::from_millis(300);
@@ -38,8 +43,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const PASSED_WITHIN_S: u64 = 60;
 /// ER_EVENT_DOES_NOT_EXIST.
 const NO_SUCH_EVENT: u16 = 1539;
-/// Ends the reason of a left-out event that a cutover has disabled. Stored jobs have this text.
-const SUSPENDED: &str = "; it runs on neither side until a rollback";
 
 /// Releases the import's hold, and makes the job follow the route. It needs no server.
 pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
@@ -68,44 +71,38 @@ pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
 
 /// Enables the serving side's events, and ends `read_only` if that side is the source.
 pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
-    let Job { switch, left_out, settings, origin: serving, .. } = &mut tracker.job;
-    let is_source = *serving == Side::Source;
-    let ends_read_only = switch.made_read_only && is_source;
-    let has_suspended = is_source && left_out.iter().any(|it| it.reason.ends_with(SUSPENDED));
-    if !ends_read_only && !has_suspended && switch.paused_events.is_empty() {
+    let mut suspended = SuspendedEvents::read(tracker).await?;
+    let job = &mut tracker.job;
+    let is_source = job.origin == Side::Source;
+    let ends_read_only = job.switch.made_read_only && is_source;
+    let resumed = if is_source { std::mem::take(&mut suspended.events) } else { BTreeSet::new() };
+    if !ends_read_only && resumed.is_empty() && job.switch.paused_events.is_empty() {
         return tracker.save().await;
     }
 
-    let mut server = sides.writer(*serving).open().await?;
+    let mut server = sides.writer(job.origin).open().await?;
     if ends_read_only {
         server.run("SET GLOBAL read_only = 0").await?;
-        switch.made_read_only = false;
+        job.switch.made_read_only = false;
     }
-    for database in settings.databases.iter().filter(|_| has_suspended) {
-        for (event, _) in server.objects(database, ObjectKind::Event).await? {
-            if let Some(entry) = entry_of(left_out, &event)
-                && let Some(reason) = entry.reason.strip_suffix(SUSPENDED)
-            {
-                entry.reason = reason.to_owned();
-                switch.paused_events.push(event);
-            }
-        }
-    }
-    for event in &switch.paused_events {
-        match server.set_event(event, "ENABLE").await {
+    // The cluster may have created an event of that name since, whose status prevails.
+    let resumed = resumed.into_iter().filter(|it| job.is_left_out(ObjectKind::Event, it));
+    for event in Vec::from_iter(job.switch.paused_events.iter().cloned().chain(resumed)) {
+        match server.set_event(&event, "ENABLE").await {
             Err(error) if error.code() == Some(NO_SUCH_EVENT) => {
-                let entry = entry_of(left_out, event).filter(|it| !it.reason.ends_with(SUSPENDED));
-                entry.into_iter().for_each(|it| it.reason.push_str(SUSPENDED));
+                if !is_source && job.is_left_out(ObjectKind::Event, &event) {
+                    job.note(format!(
+                        "Event {event} is left out, so it runs on neither side until a rollback."
+                    ));
+                    suspended.events.insert(event);
+                }
             }
             enabled => enabled?,
         }
     }
-    switch.paused_events.clear();
+    suspended.store(tracker).await?;
+    tracker.job.switch.paused_events.clear();
     tracker.save().await
-}
-
-fn entry_of<'l>(left_out: &'l mut [LeftOut], event: &Name) -> Option<&'l mut LeftOut> {
-    left_out.iter_mut().find(|it| it.kind == "event" && it.name == event.to_string())
 }
 
 /// Drops the old server's triggers, so that it can follow the cluster.

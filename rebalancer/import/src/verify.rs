@@ -121,6 +121,10 @@ impl Link {
                 self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
             } else {
+                self.catch_up(tracker).await?;
+                self.sync_objects(tracker).await?;
+                let catalog = tracker.importer.catalog();
+                Box::pin(self.undo_unlogged_definitions(&catalog, &mut tracker.job)).await?;
                 self.sync_objects(tracker).await?;
             }
             Ok(())

@@ -265,6 +265,8 @@ mod slow {
             "CREATE USER strong ACCOUNT LOCK",
             "CREATE DEFINER = weak EVENT off ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
             "CREATE DEFINER = weak PROCEDURE owned() DO 1",
+            "CREATE PROCEDURE unlogged() SELECT 1",
+            MAY_DROP_ANY,
         ];
         source.run(&setup).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
@@ -284,10 +286,15 @@ mod slow {
             "DROP PROCEDURE owned",
             "CREATE DEFINER = strong PROCEDURE owned() DO 1",
             "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
+            "CREATE VIEW added AS SELECT 1 x",
+            "SET sql_log_bin = 0",
+            "DROP PROCEDURE unlogged",
+            "CREATE PROCEDURE unlogged() SELECT 2",
         ];
         source.run(&direct).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE VIEW shop.later AS SELECT 1 x"]).await?;
         let status = import.ends_with(0, "rollback 1 --yes").await?;
-        ensure!(status.matches("differed from the cluster's").count() == 7, "{status}");
+        ensure!(status.matches("differed from the cluster's").count() == 9, "{status}");
 
         let mut old = source.server.connect().await?;
         let all = "SELECT changed.x, dropped.x, shop.fee(), \
@@ -299,6 +306,12 @@ mod slow {
             "SELECT definer FROM information_schema.routines WHERE routine_name = 'owned'";
         assert_ne!(sql::value(&mut old, definer).await?, "strong@%");
         assert_eq!(sql::value(&mut old, "CALL shop.own()").await?, "2");
+        assert_eq!(sql::value(&mut old, "CALL shop.unlogged()").await?, "1");
+
+        import.ends_with(0, "verify 1").await?;
+        source.run(&["SET sql_log_bin = 0", "ALTER TABLE shop.t COMMENT 'ledger'"]).await?;
+        let report = import.ends_with(1, "verify 1").await?;
+        ensure!(report.contains("shop.t"), "{report}");
         Ok(())
     }
 }

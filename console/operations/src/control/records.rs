@@ -130,6 +130,8 @@ mod tests {
         layout::check("suspended-binlog-expiry", 1, &expiry);
         let cascades = Walker::json(&[]).layout::<shardline_import::CascadeRecord>();
         layout::check("import-cascades", 1, &cascades);
+        let events = Walker::json(&[]).layout::<shardline_import::SuspendedEvents>();
+        layout::check("import-suspended-events", 1, &events);
     }
 
     #[test]

@@ -11,11 +11,11 @@ use crate::{
     tracker::Tracker,
 };
 use serde::{Deserialize, Serialize};
-use shardline_model::{catalog::Catalog, change::Change, id::Epoch, import::Side};
+use shardline_model::{catalog::Catalog, id::Epoch, import::Side};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The kind of the records, named by the job's id.
-const KIND: &str = "import-cascades";
+pub(crate) const KIND: &str = "import-cascades";
 /// A longer query is not stored.
 const QUERY_BYTES_MAX: usize = 8 << 10;
 
@@ -152,11 +152,4 @@ impl CascadeLog {
 
 fn version_of(catalog: &Catalog, name: &str) -> Option<Epoch> {
     Some(catalog.records.get(KIND)?.get(name)?.version)
-}
-
-/// The change that removes an import's record, if it has one.
-pub(crate) fn forget(catalog: &Catalog, id: u32) -> Option<Change> {
-    let name = id.to_string();
-    let from = version_of(catalog, &name)?;
-    Some(Change::DropRecord { kind: KIND.to_owned(), name, from })
 }

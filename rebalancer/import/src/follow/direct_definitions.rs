@@ -1,14 +1,16 @@
 //! Undoes the changes that clients make to the old server's views and stored programs after a cutover.
 //! A rollback would otherwise put them in place of the cluster's.
 //!
-//! The binlog does not show whose statement it was, so each object that it names is compared.
+//! An object is compared when another session's statement in the binlog names it, and by a verification.
 
 use crate::{
     definers::{definer_of, has_definer_of},
     error::{ImportError, Result},
     job::{Job, Name, ObjectKind},
     link::Link,
+    objects::KINDS,
     server::Server,
+    switch::events::runs_events,
 };
 use shardline_model::catalog::Catalog;
 use std::collections::BTreeSet;
@@ -17,7 +19,37 @@ async fn names(server: &mut Server, database: &str, kind: ObjectKind) -> Result<
     Ok(server.objects(database, kind).await?.into_iter().map(|(name, _)| name).collect())
 }
 
+/// The names of programs are case-insensitive.
+fn folded(kind: ObjectKind, name: &Name) -> (ObjectKind, Name) {
+    (kind, Name(name.0.clone(), name.1.to_lowercase()))
+}
+
 impl Link {
+    /// Has all objects of the old server replaced that differ from the cluster's, also after a change that
+    /// was not logged. Other versions print equal definitions differently, so they are not compared.
+    pub(crate) async fn undo_unlogged_definitions(
+        &mut self,
+        catalog: &Catalog,
+        job: &mut Job,
+    ) -> Result<()> {
+        if self.has_other_version() {
+            return Ok(());
+        }
+        let mut all = BTreeSet::new();
+        for database in &job.settings.databases {
+            for kind in KINDS.into_iter().filter(|it| *it != ObjectKind::Sequence) {
+                for server in [&mut self.origin, &mut self.target] {
+                    all.extend(
+                        names(server, database, kind).await?.into_iter().map(|it| (kind, it)),
+                    );
+                }
+            }
+        }
+        // A cutover leaves the events enabled if the scheduler is off.
+        let has_disabled_events = runs_events(&mut self.target).await?;
+        self.undo_differences(&all, has_disabled_events, catalog, job).await
+    }
+
     /// Has the `changed` objects of the old server replaced, if they differ from the cluster's.
     pub(super) async fn undo_direct_definitions(
         &mut self,
@@ -25,21 +57,33 @@ impl Link {
         catalog: &Catalog,
         job: &mut Job,
     ) -> Result<()> {
+        self.undo_differences(changed, true, catalog, job).await
+    }
+
+    async fn undo_differences(
+        &mut self,
+        changed: &BTreeSet<(ObjectKind, Name)>,
+        has_disabled_events: bool,
+        catalog: &Catalog,
+        job: &mut Job,
+    ) -> Result<()> {
+        let changed = BTreeSet::from_iter(changed.iter().map(|(kind, name)| folded(*kind, name)));
         for database in BTreeSet::from_iter(changed.iter().map(|(_, name)| &name.0)) {
             let mut differing = BTreeSet::from_iter(self.differing_objects(database).await?);
             for kind in BTreeSet::from_iter(changed.iter().map(|(kind, _)| *kind)) {
-                let present = names(&mut self.target, database, kind).await?;
+                let listed = self.target.objects(database, kind).await?;
+                if kind == ObjectKind::Event && has_disabled_events {
+                    let enabled = listed.iter().filter(|(_, status)| status == "ENABLED");
+                    differing.extend(enabled.map(|(name, _)| (kind, name.clone())));
+                }
+                let present = BTreeSet::from_iter(listed.into_iter().map(|(name, _)| name));
                 let wanted = match kind {
                     ObjectKind::Trigger => BTreeSet::new(),
                     _ => names(&mut self.origin, database, kind).await?,
                 };
-                let is_changed = |name: &&Name| {
-                    changed
-                        .iter()
-                        .any(|it| it.0 == kind && it.1.1.to_lowercase() == name.1.to_lowercase())
-                };
+                let is_changed = |name: &&Name| changed.contains(&folded(kind, name));
                 for name in present.intersection(&wanted).filter(is_changed) {
-                    if self.has_other_definer_or_status(kind, name, catalog, job).await? {
+                    if self.has_other_definer(kind, name, catalog, job).await? {
                         differing.insert((kind, name.clone()));
                     }
                 }
@@ -47,34 +91,21 @@ impl Link {
                     .extend(present.symmetric_difference(&wanted).map(|it| (kind, it.clone())));
             }
 
-            for (kind, name) in changed.iter().filter(|(_, name)| name.0 == *database) {
-                // The names of programs are case-insensitive.
-                let is_it = |it: &&(ObjectKind, Name)| {
-                    it.0 == *kind && it.1.1.to_lowercase() == name.1.to_lowercase()
-                };
-                match differing.iter().find(is_it) {
-                    Some(object) => self.undo_direct_definition(object, job).await?,
-                    None => drop(self.follower.replaced.remove(&(*kind, name.clone()))),
-                }
+            for object in differing.iter().filter(|it| changed.contains(&folded(it.0, &it.1))) {
+                self.undo_direct_definition(object, job).await?;
             }
         }
         Ok(())
     }
 
-    /// The import's own account may stand in for a definer, and it leaves every event disabled.
-    async fn has_other_definer_or_status(
+    /// The import's own account may stand in for a definer.
+    async fn has_other_definer(
         &mut self,
         kind: ObjectKind,
         name: &Name,
         catalog: &Catalog,
         job: &Job,
     ) -> Result<bool> {
-        if kind == ObjectKind::Event {
-            let events = self.target.objects(&name.0, kind).await?;
-            if events.iter().any(|(it, status)| it == name && status == "ENABLED") {
-                return Ok(true);
-            }
-        }
         let both = async {
             Ok::<_, ImportError>((
                 self.origin.object(kind, name).await?,
@@ -96,25 +127,19 @@ impl Link {
         job: &mut Job,
     ) -> Result<()> {
         let (kind, name) = object;
-        if job.left_out.iter().any(|it| it.kind == kind.word() && it.name == name.to_string()) {
+        if job.is_left_out(*kind, name) {
             return Ok(());
         }
         if *kind == ObjectKind::Trigger {
             self.target.drop_object(*kind, name).await?;
         } else {
-            // The servers may print one definition differently, which replacing it does not change.
-            let found =
-                self.target.listed_object(*kind, name).await?.map(|it| it.definition.create);
-            if found.is_some()
-                && self.follower.replaced.insert(object.clone(), found.clone()) == Some(found)
-            {
+            job.checkpoint.has_stale_list = true;
+            if !job.checkpoint.stale.insert(object.clone()) {
                 return Ok(());
             }
-            job.checkpoint.stale.insert(object.clone());
-            job.checkpoint.has_stale_list = true;
         }
         job.note(format!(
-            "The old server's {} {name} differed from the cluster's after a change there. The cluster's prevails.",
+            "The old server's {} {name} differed from the cluster's, which prevails.",
             kind.word()
         ));
         Ok(())

@@ -36,8 +36,11 @@ pub(super) struct Scan {
     decoder: Decoder,
     /// The tables that the open transaction has changed. `None` may be any.
     tables: BTreeSet<Option<Name>>,
-    /// The views and stored programs that anyone has changed, and that are not compared yet.
+    /// The views and stored programs that other sessions have changed in the part that is being read.
     objects: BTreeSet<(ObjectKind, Name)>,
+    /// The connection id of the import's session. Unknown in the first part, since a restart of the
+    /// server may have reused it.
+    own_session: Option<u32>,
 }
 
 impl Scan {
@@ -95,6 +98,7 @@ impl Scan {
                     self.commit(at, job);
                 }
             }
+            EventBody::Query(query) if Some(query.thread_id) == self.own_session => {}
             EventBody::Query(query) => match statement::effect(&query, databases, false) {
                 Effect::Objects(kind, names) if kind != ObjectKind::Sequence => {
                     self.objects.extend(names.into_iter().map(|name| (kind, name)));
@@ -162,6 +166,7 @@ impl Link {
                     decoder: Decoder::new(Checksum::Crc32),
                     tables: BTreeSet::new(),
                     objects: BTreeSet::new(),
+                    own_session: None,
                 },
             };
             scan.read(from.clone(), &end, job).await.map(|()| scan)
@@ -174,6 +179,10 @@ impl Link {
                     job,
                 ))
                 .await?;
+                if scan.own_session.is_none() {
+                    scan.own_session =
+                        self.target.value("SELECT CONNECTION_ID()").await?.parse().ok();
+                }
                 self.follower.scan = Some(scan);
             }
             Ok(_) | Err(Error::Purged(_)) => {

@@ -77,7 +77,8 @@ impl Link {
                     self.sync_kinds(&[kind], tracker).await?;
                     // An object that is left out may have needed it.
                     let job = &mut tracker.job;
-                    job.checkpoint.has_stale_list = was_stale || !job.left_out.is_empty();
+                    job.checkpoint.has_stale_list =
+                        was_stale || !job.left_out.is_empty() || !job.checkpoint.stale.is_empty();
                     tracker.save().await?;
                 }
             }

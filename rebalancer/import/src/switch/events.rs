@@ -29,6 +29,8 @@ const STATUS_CHANGE: Duration = Duration::from_secs(2);
 const STATUS_CHANGE_EACH: Duration = Duration::from_millis(200);
 /// Its limit, so that a switch fits between two executions of the shortest period.
 const STATUS_CHANGE_MAX: Duration = Duration::from_secs(10);
+/// A switch does not wait for a longer gap between executions than this.
+const AMPLE_GAP_MAX: Duration = Duration::from_secs(45);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Link {
@@ -122,7 +124,8 @@ impl Link {
         Ok(())
     }
 
-    /// Waits until no event is running, and none is due before a switch could end.
+    /// Waits until no event is running, and none is due before a switch could end. It skips a tight gap
+    /// if the next one is longer.
     async fn wait_for_gap(
         &mut self,
         primary: &mut Server,
@@ -131,6 +134,7 @@ impl Link {
     ) -> Result<Option<Instant>> {
         let deadline = Instant::now() + SWITCH_MAX;
         let status_change = STATUS_CHANGE + STATUS_CHANGE_EACH * events.len() as u32;
+        let ample_gap = (2 * status_change).min(AMPLE_GAP_MAX);
         let status_change = status_change.min(STATUS_CHANGE_MAX);
         loop {
             let clocks = [unix_s(primary).await?, unix_s(&mut self.target).await?];
@@ -139,9 +143,20 @@ impl Link {
             let next = next_execution(primary, events, earlier.saturating_sub(LATE_S + 1)).await?;
             let due = next
                 .map(|(time, _)| asked_at + Duration::from_secs(time.saturating_sub(later + 1)));
+            let mut least_gap = 2 * status_change;
+            if let Some(((time, _), due)) = next.zip(due)
+                && due < asked_at + ample_gap
+                && due + status_change < deadline
+            {
+                let following = next_execution(primary, events, time).await?;
+                let next_gap = following.map(|it| Duration::from_secs(it.0.saturating_sub(time)));
+                if next_gap.is_none_or(|it| it > ample_gap + status_change) {
+                    least_gap = ample_gap;
+                }
+            }
             let obstacle = match (next, running_definer(primary, events).await?) {
                 (_, Some(user)) => format!("an event of user {user} is running"),
-                (Some((_, event)), None) if due < Some(Instant::now() + 2 * status_change) => {
+                (Some((_, event)), None) if due < Some(Instant::now() + least_gap) => {
                     format!("event {} is about to run", name_of(event))
                 }
                 _ => return Ok(due.map(|it| it - status_change)),
@@ -211,7 +226,7 @@ fn is_frequent(event: &Event) -> bool {
         .is_some_and(|it| !Interval::is_in_months(&it.unit) && it.length < PERIOD_MIN_S)
 }
 
-async fn runs_events(server: &mut Server) -> Result<bool> {
+pub(crate) async fn runs_events(server: &mut Server) -> Result<bool> {
     Ok(!matches!(&*server.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED"))
 }
 

@@ -28,6 +28,7 @@ impl Link {
                 || (is_to_cluster
                     && missing_index(wanted, found).or(differing_storage(wanted, found)).is_some())
                 || ignores_other_indexes(wanted, found)
+                || comment(wanted) != comment(found)
                 || differing_dropped_default(wanted, found).is_some()
                 || (has_same_version && !has_same_default_collation(wanted, found))
         };
@@ -49,4 +50,8 @@ fn ignores_other_indexes(wanted: &str, found: &str) -> bool {
     wanted
         .iter()
         .any(|key| found.iter().any(|it| it.name == key.name && is_ignored(it) != is_ignored(key)))
+}
+
+fn comment(create: &str) -> Option<String> {
+    ShownTable::parse(create).option("COMMENT").map(|it| it.value.clone())
 }
