@@ -4,8 +4,9 @@
 use crate::{
     Host, Run, Value,
     insert::NewRow,
-    sql::{Expression, columns_read, with_columns},
+    sql::{Expression, columns_read, with_columns, with_default_calls},
 };
+use shardline_error::SqlError;
 use shardline_model::catalog::{Column, Table};
 use shardline_programs::value::DataType;
 use shardline_router::{
@@ -61,6 +62,23 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(), H::Failure> {
         let (table, mode) = (&*insert.table, self.settings.mode);
         let names = (table, table.name.as_str());
+        for &at in &insert.columns {
+            let default = table.columns[at].default.as_deref().unwrap_or_default();
+            match &row[at] {
+                Some(given) if given.value.is_none() => {
+                    let sql = self.with_defaults(&given.sql, table).await?;
+                    row[at] = Some(Expression { sql, value: None });
+                }
+                // MariaDB evaluates an explicit DEFAULT in its turn.
+                None if mode.is_mariadb()
+                    && !table.columns[at].generated
+                    && !columns_read(default.as_bytes(), names, mode).is_empty() =>
+                {
+                    row[at] = self.default_of(table, at).await?;
+                }
+                Some(_) | None => {}
+            }
+        }
         let open = row.iter().flatten().filter(|it| it.value.is_none());
         let read = Vec::from_iter(open.flat_map(|it| columns_read(&it.sql, names, mode)));
         if read.is_empty() {
@@ -91,6 +109,25 @@ impl<H: Host> Run<'_, H> {
             current[at] = Some(given.clone());
         }
         Ok(())
+    }
+
+    /// Replaces each `DEFAULT(column)`, which a query without the table cannot evaluate.
+    async fn with_defaults(&mut self, sql: &[u8], table: &Table) -> Result<Sql, H::Failure> {
+        let (mode, mut defaults) = (self.settings.mode, BTreeMap::new());
+        with_default_calls(sql, table, mode, |at| defaults.insert(at, None).flatten());
+        for (at, stored) in &mut defaults {
+            let column = &table.columns[*at];
+            let default = match self.default_of(table, *at).await? {
+                Some(default) => default,
+                None if table.auto_increment == Some(*at) => Value::implicit_default(column).into(),
+                None => {
+                    let text = format!("Field '{}' doesn't have a default value", column.name);
+                    return Err(SqlError::of_program(1364, b"HY000", &text).into());
+                }
+            };
+            *stored = Some(self.as_stored(&default, column, self.ignores).await);
+        }
+        Ok(with_default_calls(sql, table, mode, |at| defaults.get(&at).cloned().flatten()))
     }
 
     /// Evaluates the columns that the default expression at `at` reads.

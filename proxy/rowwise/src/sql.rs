@@ -168,6 +168,25 @@ pub(crate) fn with_new_row(
     })
 }
 
+/// Replaces `DEFAULT(column)` outside subqueries, where `replace` returns SQL for the column.
+pub(crate) fn with_default_calls(
+    sql: &[u8],
+    table: &Table,
+    mode: SqlMode,
+    mut replace: impl FnMut(usize) -> Option<Sql>,
+) -> Sql {
+    substitute(sql, mode, |tokens, at| {
+        if tokens.kind(at) == Some(TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT") {
+            return Some((parenthesized(tokens, at), None));
+        }
+        if !tokens.is_keyword(at, "DEFAULT") || tokens.kind(at + 1) != Some(TokenKind::LeftParen) {
+            return None;
+        }
+        let count = 1 + parenthesized(tokens, at + 1);
+        Some((count, replace(table.column_index(&tokens.identifier(at + count - 2)?)?)))
+    })
+}
+
 /// Returns the number of tokens from an opening parenthesis to its closing one.
 pub(crate) fn parenthesized(tokens: &Tokens<'_>, open: usize) -> usize {
     let mut depth = 0_usize;

@@ -1,7 +1,11 @@
 //! Turns a trigger into a procedure, whose parameters are the columns of NEW and OLD that it uses.
 
-use crate::{Value, sql::substitute};
-use shardline_model::{catalog::Table, details::Trigger, sql::quote_identifier};
+use crate::{TypedValue, Value, sql::substitute};
+use shardline_model::{
+    catalog::{Column, Table},
+    details::Trigger,
+    sql::quote_identifier,
+};
 use shardline_router::lexer::{SqlMode, TokenKind};
 
 /// A trigger as a procedure.
@@ -31,6 +35,16 @@ pub struct Argument {
     pub is_stored: bool,
     /// Whether its statement has IGNORE, which adjusts a value that does not fit.
     pub ignores_errors: bool,
+}
+
+/// Returns the value of a `CHAR` column as a trigger reads it, if its statement has read another. The
+/// trigger's own `PAD_CHAR_TO_FULL_LENGTH` decides on trailing spaces.
+pub fn char_value(read: &TypedValue, column: &Column, trigger: &Trigger) -> Option<Value> {
+    let length = column.column_type.strip_prefix("char(")?.split(')').next()?.parse().ok()?;
+    let Value::Text(read) = read.clone().into_literal() else { return None };
+    let width = if trigger.sql_mode.contains("PAD_CHAR_TO_FULL_LENGTH") { length } else { 0 };
+    let text = format!("{:width$}", read.trim_end_matches(' '));
+    (text != read).then_some(Value::Text(text))
 }
 
 impl TriggerProgram {

@@ -82,7 +82,7 @@ async fn results(
 }
 
 /// Writes to a table that has the row with id 1.
-const WRITES: [&str; 24] = [
+const WRITES: [&str; 30] = [
     "UPDATE t SET a = a * 1.035, n = a * 1000",
     "UPDATE IGNORE t SET a = 1e9, n = a",
     "UPDATE t SET a = 5, s = CONCAT('now ', a)",
@@ -105,6 +105,12 @@ const WRITES: [&str; 24] = [
     "CALL handled()",
     "INSERT INTO required (id, a, e) VALUES (1, 1, 'x'), (1, 1, 'x') ON DUPLICATE KEY UPDATE n = VALUES(g) + 1",
     "SET sql_mode = ''; CALL zero_date('0000-00-00'); CALL zero_date('2024-00-05'); SET sql_mode = DEFAULT",
+    "INSERT INTO t (id, s) VALUES (2, IFNULL(DEFAULT(t.s), 'none'))",
+    "INSERT INTO required (id, a, e) VALUES (1, DEFAULT(a), 'x')",
+    "INSERT INTO derived (id, next, n) VALUES (1, DEFAULT, 3)",
+    "INSERT INTO derived (id, n, next) VALUES (1, 3, DEFAULT)",
+    "SET sql_mode = PAD_CHAR_TO_FULL_LENGTH; INSERT INTO derived (id, code) VALUES (1, 'a'); SET sql_mode = DEFAULT",
+    "CALL ranked('a', 2)",
     "INSERT INTO required (id) VALUES (1)",
     "INSERT IGNORE INTO required (id) VALUES (1)",
 ];
@@ -127,6 +133,13 @@ async fn effects(side: &mut Conn, placement: &str) -> Result<Vec<String>> {
          REPLACE INTO log VALUES (NEW.id, 1, CONCAT_WS('|', NEW.a, NEW.e, NEW.g)); \
          IF NEW.a IS NULL THEN SET NEW.a = 9; END IF; END"
             .to_owned(),
+        format!(
+            "CREATE TABLE derived (id INT PRIMARY KEY, n INT DEFAULT 5, next INT DEFAULT (n + 1), code CHAR(4)) {placement}"
+        ),
+        "CREATE TRIGGER shown BEFORE INSERT ON derived FOR EACH ROW \
+         REPLACE INTO log VALUES (NEW.id, 2, CONCAT_WS('|', NEW.n, NEW.next, NEW.code, '.'))"
+            .to_owned(),
+        "CREATE PROCEDURE ranked(e ENUM('b','a'), i INT) INSERT INTO log VALUES (1, e = i, i < e)".to_owned(),
         "CREATE PROCEDURE handled() BEGIN DECLARE a, b, c TINYINT DEFAULT 1; \
          DECLARE CONTINUE HANDLER FOR SQLEXCEPTION DO a; \
          SET a = 999; SET b = (SELECT 1 UNION SELECT 2); SELECT n INTO c FROM (SELECT 5 n UNION SELECT 6) two; \
@@ -143,13 +156,14 @@ async fn effects(side: &mut Conn, placement: &str) -> Result<Vec<String>> {
         let reset = [
             "DELETE FROM t",
             "DELETE FROM required",
+            "DELETE FROM derived",
             "INSERT INTO t (id, a) VALUES (1, 1.02)",
             "DELETE FROM log",
         ];
         sql::run(side, &reset).await?;
         let error = side.query_drop(write).await.err().map(|it| sql::error_number(&it));
         let mut rows = Vec::new();
-        for table in ["t", "required", "log"] {
+        for table in ["t", "required", "derived", "log"] {
             rows.push(sql::rows(side, &format!("SELECT * FROM {table} ORDER BY id")).await?);
         }
         all.push(format!("{write}: {error:?} {rows:?}"));

@@ -124,12 +124,11 @@ impl Frame {
         catalog: &Catalog,
     ) -> Option<String> {
         let pairs = text.compared_variables.iter().filter(|pair| pair.0 == it.variable);
-        if !self.strings.is_mariadb
-            && it.form == ValueForm::Compared
-            && pairs.map(|pair| &self.values[pair.1]).any(|date| it.value.is_invalid_date_for(date))
+        let variables = Vec::from_iter(pairs.map(|pair| &self.values[pair.1]));
+        if it.form == ValueForm::Compared
+            && let Some(sql) = it.value.compared_with_variables(&variables, self.strings.is_mariadb)
         {
-            // Only a nondeterministic function keeps the server from folding it.
-            return Some(format!("IF(RAND() < 2, {}, NULL)", it.value.typed()));
+            return Some(sql);
         }
 
         let others = Vec::from_iter(text.compared.iter().filter(|other| other.0 == it.variable));

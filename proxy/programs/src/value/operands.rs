@@ -27,13 +27,28 @@ impl TypedValue {
         (columns.is_empty() || !has_same_type).then(|| self.typed())
     }
 
-    /// Whether MySQL may reject it as a constant in a comparison with the date `other`. As a variable, it
-    /// would compare as the zero date.
-    pub(crate) fn is_invalid_date_for(&self, other: &Self) -> bool {
-        matches!(other.kind, Kind::Temporal(word) if word != "TIME")
-            && !matches!(self.kind, Kind::Temporal(_))
-            && matches!(self.literal, Value::Text(_))
-            && !has_valid_date(&self.bare())
+    /// Returns SQL for a comparison with these other variables; `None` if their types do not matter.
+    pub(crate) fn compared_with_variables(
+        &self,
+        others: &[&Self],
+        is_mariadb: bool,
+    ) -> Option<String> {
+        let is_date = |it: &&Self| matches!(it.kind, Kind::Temporal(word) if word != "TIME");
+        match (&self.kind, &self.literal) {
+            _ if others.is_empty() => None,
+            (Kind::Member(_) | Kind::ErrorValue, _) => {
+                others.iter().all(|it| it.is_number()).then(|| self.operand())
+            }
+            (Kind::Temporal(_), _) => None,
+            // MySQL rejects a constant that is no date, but compares a variable as the zero date. Only
+            // a nondeterministic function keeps it from folding the value.
+            (_, Value::Text(_))
+                if !is_mariadb && others.iter().any(is_date) && !has_valid_date(&self.bare()) =>
+            {
+                Some(format!("IF(RAND() < 2, {}, NULL)", self.typed()))
+            }
+            _ => None,
+        }
     }
 
     /// Whether it has a width or a scale that only a function's result can have.

@@ -19,7 +19,7 @@ use shardline_router::{
     plan::{Routine, TableName},
     procedure::{Target, read::RETURNED},
 };
-use shardline_rowwise::trigger::{Argument, TriggerProgram};
+use shardline_rowwise::trigger::{Argument, TriggerProgram, char_value};
 use std::mem::replace;
 
 /// The variables that a server restores when a trigger or function ends.
@@ -83,6 +83,10 @@ impl Session {
                 frame.set(at, value, self.exec.mode.is_mariadb());
             } else {
                 self.store(&mut frame, at, value.into(), ignores_errors).await?;
+            }
+            let column = &table.columns[program.variables[at].column];
+            if let Some(value) = char_value(&frame.values[at], column, trigger) {
+                frame.set(at, value, self.exec.mode.is_mariadb());
             }
         }
 
