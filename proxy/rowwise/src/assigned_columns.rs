@@ -69,9 +69,8 @@ impl<H: Host> Run<'_, H> {
                     let sql = self.with_defaults(&given.sql, table).await?;
                     row[at] = Some(Expression { sql, value: None });
                 }
-                // MariaDB evaluates an explicit DEFAULT in its turn.
-                None if mode.is_mariadb()
-                    && !table.columns[at].generated
+                // A server evaluates an explicit DEFAULT in its turn.
+                None if !table.columns[at].generated
                     && !columns_read(default.as_bytes(), names, mode).is_empty() =>
                 {
                     row[at] = self.default_of(table, at).await?;

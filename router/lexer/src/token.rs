@@ -226,6 +226,24 @@ fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
 }
 
 impl<'a> Tokens<'a> {
+    /// The range of the body of a stored program that begins at token `first`. Like a server's, it has the
+    /// `/* */` comments around it.
+    pub fn body_range(&self, first: usize) -> Option<std::ops::Range<usize>> {
+        let (start, last) = (self.tokens.get(first)?.span.range().start, self.tokens.last()?);
+        let is_plain = |it: &&Comment| {
+            it.kind == CommentKind::Block && str::from_utf8(it.span.of(self.sql)).is_ok()
+        };
+        let before =
+            |token: usize| self.comments.iter().filter(move |it| it.before_token as usize == token);
+        let leading = before(first).rev().take_while(is_plain).last();
+        let trailing = before(self.tokens.len()).take_while(is_plain).last();
+        let trailing = trailing.filter(|_| last.kind != TokenKind::Semicolon);
+        Some(
+            leading.map_or(start, |it| it.span.range().start)
+                ..trailing.map_or(last.span, |it| it.span).range().end,
+        )
+    }
+
     /// The kind of token `index`; None after the last one.
     #[inline]
     pub fn kind(&self, index: usize) -> Option<TokenKind> {

@@ -49,7 +49,9 @@ pub(super) fn with_own_collation(
     let edit = |at: usize| {
         let range = pieces.start_of(at)..pieces.end_of(at + 1);
         let literal = &select[range.clone()];
-        (!literal.starts_with(b"_") || literal.starts_with(own.as_bytes())).then_some(())?;
+        // A definition is stored with this form of the strings that need escapes or are not ASCII.
+        let is_plain = !literal.starts_with(b"_") || literal.starts_with(b"_utf8mb4 x'");
+        (is_plain || literal.starts_with(own.as_bytes())).then_some(())?;
         let text = coercible::with_collation(literal, collation, connection, reading.mode)?;
         Some((range, text))
     };

@@ -213,8 +213,8 @@ pub(super) fn recognise(
     let if_not_exists = cursor.accept("IF NOT EXISTS");
     let name = cursor.table(database)?;
     // Omit what precedes the keyword: each server uses its own definer account.
-    let (first, last) = (tokens.get(at), tokens.last());
-    let text = first.zip(last).map(|(first, last)| first.span.range().start..last.span.range().end);
+    let text = tokens.get(at).zip(tokens.body_range(at));
+    let text = text.map(|(keyword, body)| keyword.span.range().start..body.end);
     let text = text.unwrap_or_default();
     let uses = match routine {
         Routine::Function => Some(Box::new(uses_of(tokens, cursor.index, &name.database)?)),

@@ -169,10 +169,9 @@ pub(super) fn recognise(
         })
     };
     let event = text(cursor.source(event))?;
-    let (Some(first), Some(last)) = (tokens.get(cursor.index), tokens.last()) else {
-        return Err(cursor.unexpected("a trigger body"));
-    };
-    let body = text(&tokens.sql[first.span.range().start..last.span.range().end])?;
+    let body =
+        tokens.body_range(cursor.index).ok_or_else(|| cursor.unexpected("a trigger body"))?;
+    let body = text(&tokens.sql[body])?;
     // A dump taken directly from a shard contains the wrapped body.
     let body = unwrap_body(&body).into_owned();
     let inner = Lexer::tokenize(body.as_bytes(), tokens.mode)?;

@@ -253,3 +253,39 @@ mod slow {
         import.ends_with(0, cutover).await.map(drop)
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bodies_keep_their_comments_and_views_their_escaped_strings() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut answers = Vec::new();
+    for (mut side, name, placement) in [
+        (cluster.connect().await?, "d", "SHARD BY HASH (id)"),
+        (cluster.connect_shard("s1").await?, "plain", ""),
+    ] {
+        let setup = [
+            &format!("CREATE DATABASE {name}"),
+            &format!("USE {name}"),
+            &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) {placement}"),
+            "INSERT INTO t VALUES (1, 1)",
+            "CREATE PROCEDURE p() SELECT 1 /* ticket */",
+            "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DO 1 /* ticket */",
+            "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 2 /* ticket */",
+            "SET NAMES latin1 COLLATE latin1_bin",
+            "CREATE VIEW v AS SELECT CONCAT('o''neil', n) = CONCAT('O''NEIL', n) AS c FROM t",
+            "SET NAMES utf8mb4",
+        ];
+        sql::run(&mut side, &setup).await?;
+        let mut found = Vec::new();
+        for query in [
+            "SELECT c FROM v",
+            "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = DATABASE()",
+            "SELECT event_definition FROM information_schema.events WHERE event_schema = DATABASE()",
+            "SELECT action_statement FROM information_schema.triggers WHERE trigger_schema = DATABASE()",
+        ] {
+            found.push(sql::value(&mut side, query).await?);
+        }
+        answers.push(found);
+    }
+    assert_eq!(answers[0], answers[1]);
+    Ok(())
+}

@@ -132,7 +132,9 @@ fn definition(
     clauses.comment = string_after(cursor, "COMMENT")?;
     if cursor.accept("DO") {
         let first = std::mem::replace(&mut cursor.index, cursor.tokens.len());
-        let body = text(cursor, first, "a statement")?;
+        let body =
+            cursor.tokens.body_range(first).ok_or_else(|| cursor.unexpected("a statement"))?;
+        let body = utf8(&cursor.tokens.sql[body])?;
         procedure::read(format!("PROCEDURE e() {body}").as_bytes(), cursor.tokens.mode)?;
         clauses.body = Some(body.trim_end_matches(';').to_owned());
     } else if creates || clauses == Clauses::default() {
@@ -191,12 +193,17 @@ fn string_after(cursor: &mut Cursor<'_, '_>, keyword: &str) -> Result<Option<Str
 
 /// Returns the text from token `first` to the cursor, which must not be empty.
 fn text(cursor: &Cursor<'_, '_>, first: usize, wanted: &str) -> Result<String, Refusal> {
-    match String::from_utf8(cursor.source(first).to_vec()) {
-        Ok(text) if text.is_empty() => Err(cursor.unexpected(wanted)),
-        Ok(text) => Ok(text),
-        Err(_) => Err(Refusal::not_supported(
+    match cursor.source(first) {
+        [] => Err(cursor.unexpected(wanted)),
+        bytes => utf8(bytes),
+    }
+}
+
+fn utf8(bytes: &[u8]) -> Result<String, Refusal> {
+    String::from_utf8(bytes.to_vec()).map_err(|_| {
+        Refusal::not_supported(
             "the event definition is not valid UTF-8",
             "run SET NAMES utf8mb4 first",
-        )),
-    }
+        )
+    })
 }
