@@ -72,7 +72,7 @@ impl ChangedDefaults {
         let alias = self.0.get(ALIAS).map(|it| [&it.old, &it.new].map(|name| charset_of(name)));
         match alias.filter(|[old, new]| old != new && (0..tokens.len()).any(is_alias)) {
             Some([old, new]) => Some(format!(
-                "it names {ALIAS}, which the shards' old_mode makes {new} instead of {old}"
+                "it names {ALIAS}, which the target's old_mode makes {new} instead of {old}"
             )),
             None => self.describe(&tokens, 0),
         }

@@ -1,4 +1,4 @@
-//! Finds the calls that mean another function in the cluster than on the source.
+//! Finds the calls that mean another function on one side of an import than on the other.
 
 use crate::{
     dialect::{Dialect, tokens},
@@ -8,6 +8,7 @@ use crate::{
     server::Server,
 };
 use shardline_codec::built_in_functions::{Resolution, resolve};
+use shardline_model::import::Side;
 use shardline_router::lexer::TokenKind;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,18 +18,28 @@ const BEFORE_OTHER_NAMES: [&str; 7] =
 
 /// Says why the unqualified calls of a stored function would change; `None` for other objects.
 pub(crate) async fn changed_meaning(
-    source: &mut Server,
-    cluster: &mut Server,
+    origin: &mut Server,
+    target: &mut Server,
     object: &Object,
 ) -> Result<Option<&'static str>> {
     if object.kind != ObjectKind::Function {
         return Ok(None);
     }
-    let before = resolve(source, &object.name.1, ImportError::code).await?;
-    let after = resolve(cluster, &object.name.1, ImportError::code).await?;
-    Ok(match [before, after].map(|it| it == Resolution::Stored) {
-        [true, false] => Some("the shards have a built-in function or a keyword of its name"),
-        [false, true] => Some("the shards lack the built-in function that hides it on the source"),
+    let before = resolve(origin, &object.name.1, ImportError::code).await?;
+    let after = resolve(target, &object.name.1, ImportError::code).await?;
+    Ok(match ([before, after].map(|it| it == Resolution::Stored), target.side) {
+        ([true, false], Side::Cluster) => {
+            Some("the shards have a built-in function or a keyword of its name")
+        }
+        ([true, false], Side::Source) => {
+            Some("the old server has a built-in function or a keyword of its name")
+        }
+        ([false, true], Side::Cluster) => {
+            Some("the shards lack the built-in function that hides it on the source")
+        }
+        ([false, true], Side::Source) => {
+            Some("the old server lacks the built-in function that hides it in the cluster")
+        }
         _ => None,
     })
 }

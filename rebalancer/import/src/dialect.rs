@@ -33,7 +33,7 @@ pub(crate) const COLLATION_REMEDY: &str = "name the collation in its definition,
 pub(crate) struct Dialect {
     pub(crate) family: Family,
     pub(crate) collations: BTreeSet<String>,
-    /// Where the cluster's default collations are not those of its source.
+    /// Where its default collations are not those of the server that it copies from.
     pub(crate) changed_defaults: ChangedDefaults,
     /// Whether no collation may change. Between the families, those of columns do too.
     pub(crate) keeps_collations: bool,
@@ -73,6 +73,12 @@ impl Dialect {
             |line: &&str| [one, other].iter().all(|name| line.split(' ').any(|it| it == *name));
         // The families give a character set that is named alone different collations.
         one == other || !self.keeps_collations || COLLATIONS.iter().any(has_both)
+    }
+
+    /// Says how a view or a stored program would compare strings differently, and what to do.
+    pub(crate) fn changed_collation(&self, object: &DefinitionEntry) -> Option<String> {
+        let change = self.changed_defaults.in_program(object).filter(|_| self.keeps_collations)?;
+        Some(format!("{change}; {COLLATION_REMEDY}"))
     }
 
     /// Replaces the collations and functions that the server lacks.

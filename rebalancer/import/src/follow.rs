@@ -99,6 +99,8 @@ impl Link {
             };
             let Logged { start, changes, statement, incident, end, unix_s: logged_s, landmark } =
                 logged;
+            // It must also grow while this transaction fails.
+            tracker.job.lag_s = logged_s.map_or(0, |logged_s| unix_s().saturating_sub(logged_s));
             if landmark.is_some() {
                 tracker.job.checkpoint.landmark = landmark;
             }
@@ -124,7 +126,6 @@ impl Link {
                 self.apply_effect(effect, statement.as_ref(), (&start, end), tracker).await?;
                 return Ok(true);
             }
-            tracker.job.lag_s = logged_s.map_or(0, |logged_s| unix_s().saturating_sub(logged_s));
             is_inside_transaction = end.is_none();
             let position = reached.insert(end.unwrap_or(start));
             if is_inside_transaction {

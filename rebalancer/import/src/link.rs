@@ -119,6 +119,8 @@ impl Link {
             }
             self.sync_kinds(&KINDS, tracker).await?;
             tracker.job.checkpoint.has_stale_list = false;
+            // Another session would take these statements for a client's.
+            Box::pin(self.find_direct_writes(tracker)).await?;
             tracker.save().await?;
         }
         Ok(())

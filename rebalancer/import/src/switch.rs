@@ -5,7 +5,7 @@
 //! first, and [`settle`] then gives each side the state that its role needs, also after a crash.
 
 pub(crate) mod counters;
-pub(crate) mod events;
+mod events;
 pub(crate) mod suspended_events;
 
 use crate::{
@@ -134,6 +134,17 @@ impl Link {
         Ok(triggers)
     }
 
+    fn refuse_changed_collations(&self, triggers: &[Object]) -> Result<()> {
+        for Object { name, definition, .. } in triggers {
+            if let Some(reason) = self.dialect.changed_collation(definition) {
+                return Err(ImportError::Blocked(format!(
+                    "trigger {name} would compare strings differently on the old server: {reason}, or pass --force"
+                )));
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) async fn create_triggers(
         &mut self,
         triggers: &[Object],
@@ -205,6 +216,9 @@ impl Link {
             let recorded = recorded_triggers(tracker).await?;
             let triggers =
                 if is_cutover { Vec::new() } else { self.triggers_for_source(tracker).await? };
+            if !force {
+                self.refuse_changed_collations(&triggers)?;
+            }
             self.catch_up(tracker).await?;
             let (held_at, held) = (Instant::now(), hold(tracker).await?);
             let finish = Finish {

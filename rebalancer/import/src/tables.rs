@@ -251,13 +251,8 @@ impl Server {
             names = self.texts(sql).await?;
         }
         let collations = names.into_iter().map(|[name]| name).collect();
-        // A rollback returns definitions to the server that they came from.
-        let changed_defaults = match self.side {
-            shardline_model::import::Side::Cluster => {
-                origin.default_collations().await?.changes(&self.default_collations().await?)
-            }
-            shardline_model::import::Side::Source => Default::default(),
-        };
+        let changed_defaults =
+            origin.default_collations().await?.changes(&self.default_collations().await?);
         let keeps_collations = origin.family() == self.family();
         Ok(Dialect { family: self.family(), collations, changed_defaults, keeps_collations })
     }

@@ -121,10 +121,6 @@ impl Link {
                 self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
             } else {
-                self.catch_up(tracker).await?;
-                self.sync_objects(tracker).await?;
-                let catalog = tracker.importer.catalog();
-                Box::pin(self.undo_unlogged_definitions(&catalog, &mut tracker.job)).await?;
                 self.sync_objects(tracker).await?;
             }
             Ok(())
@@ -204,10 +200,7 @@ impl Link {
     }
 
     /// Returns the routines, views and events whose statements or settings differ, but for their definers and an event's status.
-    pub(crate) async fn differing_objects(
-        &mut self,
-        database: &str,
-    ) -> Result<Vec<(ObjectKind, Name)>> {
+    async fn differing_objects(&mut self, database: &str) -> Result<Vec<(ObjectKind, Name)>> {
         let mut differing = Vec::new();
         for kind in
             [ObjectKind::Function, ObjectKind::Procedure, ObjectKind::View, ObjectKind::Event]

@@ -156,4 +156,45 @@ mod slow {
         }
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_refuses_definitions_whose_default_collation_would_change() -> Result<()> {
+        let source = Source::start("d").await?;
+        let setup = [
+            "/*M!110200 SET GLOBAL character_set_collations = 'utf8mb4=utf8mb4_bin' */",
+            "/*!80000 SET GLOBAL default_collation_for_utf8mb4 = utf8mb4_general_ci */",
+            "SET GLOBAL log_bin_trust_function_creators = ON",
+            "CREATE DATABASE d CHARSET latin1",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, l CHAR(2))",
+        ];
+        source.run(&setup).await?;
+        let cluster = UpCluster::start(&["--shards", "1", "--compute", "0"], None).await?;
+        let (import, mut client) = (ImportCommand::of(&cluster), cluster.connect().await?);
+        let default = "SELECT COLLATION(CONVERT(_latin1'' USING utf8mb4))";
+        // MariaDB 10.11 has only one default.
+        let differs = sql::value(&mut source.server.connect().await?, default).await?
+            != sql::value(&mut client, default).await?;
+        import.ends_with(0, &format!("start {} --yes", source.arguments("d"))).await?;
+
+        let compared = "CONVERT(l USING utf8mb4) = 'ss'";
+        for (create, drop, name) in [
+            (format!("CREATE VIEW d.v AS SELECT {compared} AS c FROM d.t"), "DROP VIEW d.v", "view d.v"),
+            (
+                "CREATE TRIGGER d.g BEFORE INSERT ON d.t FOR EACH ROW BEGIN DECLARE a CHAR(2) CHARSET utf8mb4; END".to_owned(),
+                "DROP TRIGGER d.g",
+                "trigger d.g",
+            ),
+            (format!("ALTER TABLE d.t ADD c INT AS ({compared})"), "ALTER TABLE d.t DROP c", "d.t"),
+        ] {
+            import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+            sql::run(&mut client, &[create]).await?;
+            let (code, _, messages) = import.output("rollback 1 --yes").await?;
+            ensure!((code != Some(0) && messages.contains(name)) == differs, "{messages}");
+            sql::run(&mut client, &[drop]).await?;
+            if differs {
+                import.ends_with(0, "rollback 1 --yes").await?;
+            }
+        }
+        Ok(())
+    }
 }

@@ -213,3 +213,20 @@ async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
     ensure!(shown.contains("letter") && shown.contains("rounded"), "{shown}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_to_mysql_refuses_a_function_that_a_built_in_would_hide() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    source
+        .run(&["CREATE DATABASE shop", "SET GLOBAL log_bin_trust_function_creators = ON"])
+        .await?;
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    let create = "CREATE FUNCTION shop.is_uuid(x INT) RETURNS INT DETERMINISTIC RETURN 7";
+    sql::run(&mut cluster.connect().await?, &[create]).await?;
+
+    let refusal = import.ends_with(1, "rollback 1 --yes").await?;
+    ensure!(refusal.contains("function shop.is_uuid is left out"), "{refusal}");
+    Ok(())
+}

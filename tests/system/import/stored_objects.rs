@@ -265,8 +265,10 @@ mod slow {
             "CREATE USER strong ACCOUNT LOCK",
             "CREATE DEFINER = weak EVENT off ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
             "CREATE DEFINER = weak PROCEDURE owned() DO 1",
-            "CREATE PROCEDURE unlogged() SELECT 1",
+            "CREATE DEFINER = weak VIEW untouched (a) AS SELECT fee()",
+            "CREATE DEFINER = weak VIEW taken AS SELECT 1 x",
             MAY_DROP_ANY,
+            "GRANT SELECT, EXECUTE ON shop.* TO weak",
         ];
         source.run(&setup).await?;
         import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
@@ -287,14 +289,13 @@ mod slow {
             "CREATE DEFINER = strong PROCEDURE owned() DO 1",
             "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
             "CREATE VIEW added AS SELECT 1 x",
-            "SET sql_log_bin = 0",
-            "DROP PROCEDURE unlogged",
-            "CREATE PROCEDURE unlogged() SELECT 2",
+            "CREATE OR REPLACE DEFINER = migrator VIEW taken AS SELECT 1 x",
         ];
         source.run(&direct).await?;
         sql::run(&mut cluster.connect().await?, &["CREATE VIEW shop.later AS SELECT 1 x"]).await?;
         let status = import.ends_with(0, "rollback 1 --yes").await?;
-        ensure!(status.matches("differed from the cluster's").count() == 9, "{status}");
+        ensure!(status.matches("definition prevails").count() == 7, "{status}");
+        ensure!(status.contains("trigger shop.stray") && !status.contains("untouched"), "{status}");
 
         let mut old = source.server.connect().await?;
         let all = "SELECT changed.x, dropped.x, shop.fee(), \
@@ -306,7 +307,9 @@ mod slow {
             "SELECT definer FROM information_schema.routines WHERE routine_name = 'owned'";
         assert_ne!(sql::value(&mut old, definer).await?, "strong@%");
         assert_eq!(sql::value(&mut old, "CALL shop.own()").await?, "2");
-        assert_eq!(sql::value(&mut old, "CALL shop.unlogged()").await?, "1");
+        assert_eq!(sql::value(&mut old, "SELECT x FROM shop.added").await?, "1");
+        let definer = "SELECT definer FROM information_schema.views WHERE table_name = 'untouched'";
+        assert_eq!(sql::value(&mut old, definer).await?, "weak@%");
 
         import.ends_with(0, "verify 1").await?;
         source.run(&["SET sql_log_bin = 0", "ALTER TABLE shop.t COMMENT 'ledger'"]).await?;

@@ -1,147 +1,89 @@
 //! Undoes the changes that clients make to the old server's views and stored programs after a cutover.
 //! A rollback would otherwise put them in place of the cluster's.
 //!
-//! An object is compared when another session's statement in the binlog names it, and by a verification.
+//! The binlog names those objects. A comparison could not, since the two sides print equal definitions
+//! differently, and a needless replacement can cost an object its definer.
 
 use crate::{
-    definers::{definer_of, has_definer_of},
-    error::{ImportError, Result},
+    error::Result,
     job::{Job, Name, ObjectKind},
     link::Link,
-    objects::KINDS,
     server::Server,
-    switch::events::runs_events,
 };
-use shardline_model::catalog::Catalog;
 use std::collections::BTreeSet;
 
-async fn names(server: &mut Server, database: &str, kind: ObjectKind) -> Result<BTreeSet<Name>> {
-    Ok(server.objects(database, kind).await?.into_iter().map(|(name, _)| name).collect())
-}
-
-/// The names of programs are case-insensitive.
-fn folded(kind: ObjectKind, name: &Name) -> (ObjectKind, Name) {
-    (kind, Name(name.0.clone(), name.1.to_lowercase()))
+/// Returns an object's stored name and its detail, as [`Server::objects`] lists them.
+async fn find(
+    server: &mut Server,
+    kind: ObjectKind,
+    name: &Name,
+) -> Result<Option<(Name, String)>> {
+    let ignores_case = kind.is_routine() || kind == ObjectKind::Event;
+    let is_it = |(it, _): &(Name, String)| {
+        it == name || (ignores_case && it.1.to_lowercase() == name.1.to_lowercase())
+    };
+    Ok(server.objects(&name.0, kind).await?.into_iter().find(is_it))
 }
 
 impl Link {
-    /// Has all objects of the old server replaced that differ from the cluster's, also after a change that
-    /// was not logged. Other versions print equal definitions differently, so they are not compared.
-    pub(crate) async fn undo_unlogged_definitions(
-        &mut self,
-        catalog: &Catalog,
-        job: &mut Job,
-    ) -> Result<()> {
-        if self.has_other_version() {
-            return Ok(());
-        }
-        let mut all = BTreeSet::new();
-        for database in &job.settings.databases {
-            for kind in KINDS.into_iter().filter(|it| *it != ObjectKind::Sequence) {
-                for server in [&mut self.origin, &mut self.target] {
-                    all.extend(
-                        names(server, database, kind).await?.into_iter().map(|it| (kind, it)),
-                    );
-                }
-            }
-        }
-        // A cutover leaves the events enabled if the scheduler is off.
-        let has_disabled_events = runs_events(&mut self.target).await?;
-        self.undo_differences(&all, has_disabled_events, catalog, job).await
-    }
-
-    /// Has the `changed` objects of the old server replaced, if they differ from the cluster's.
+    /// Has the `changed` objects of the old server replaced by the cluster's.
     pub(super) async fn undo_direct_definitions(
         &mut self,
         changed: &BTreeSet<(ObjectKind, Name)>,
-        catalog: &Catalog,
         job: &mut Job,
     ) -> Result<()> {
-        self.undo_differences(changed, true, catalog, job).await
-    }
-
-    async fn undo_differences(
-        &mut self,
-        changed: &BTreeSet<(ObjectKind, Name)>,
-        has_disabled_events: bool,
-        catalog: &Catalog,
-        job: &mut Job,
-    ) -> Result<()> {
-        let changed = BTreeSet::from_iter(changed.iter().map(|(kind, name)| folded(*kind, name)));
-        for database in BTreeSet::from_iter(changed.iter().map(|(_, name)| &name.0)) {
-            let mut differing = BTreeSet::from_iter(self.differing_objects(database).await?);
-            for kind in BTreeSet::from_iter(changed.iter().map(|(kind, _)| *kind)) {
-                let listed = self.target.objects(database, kind).await?;
-                if kind == ObjectKind::Event && has_disabled_events {
-                    let enabled = listed.iter().filter(|(_, status)| status == "ENABLED");
-                    differing.extend(enabled.map(|(name, _)| (kind, name.clone())));
-                }
-                let present = BTreeSet::from_iter(listed.into_iter().map(|(name, _)| name));
-                let wanted = match kind {
-                    ObjectKind::Trigger => BTreeSet::new(),
-                    _ => names(&mut self.origin, database, kind).await?,
-                };
-                let is_changed = |name: &&Name| changed.contains(&folded(kind, name));
-                for name in present.intersection(&wanted).filter(is_changed) {
-                    if self.has_other_definer(kind, name, catalog, job).await? {
-                        differing.insert((kind, name.clone()));
-                    }
-                }
-                differing
-                    .extend(present.symmetric_difference(&wanted).map(|it| (kind, it.clone())));
-            }
-
-            for object in differing.iter().filter(|it| changed.contains(&folded(it.0, &it.1))) {
-                self.undo_direct_definition(object, job).await?;
-            }
+        for (kind, name) in changed {
+            self.undo_direct_definition(*kind, name, job).await?;
         }
         Ok(())
     }
 
-    /// The import's own account may stand in for a definer.
-    async fn has_other_definer(
+    async fn undo_direct_definition(
         &mut self,
         kind: ObjectKind,
         name: &Name,
-        catalog: &Catalog,
-        job: &Job,
-    ) -> Result<bool> {
-        let both = async {
-            Ok::<_, ImportError>((
-                self.origin.object(kind, name).await?,
-                self.target.object(kind, name).await?,
-            ))
-        };
-        let (wanted, found) = match both.await {
-            Err(error) if error.is_rejection() => return Ok(false),
-            both => both?,
-        };
-        let is_own =
-            definer_of(&found, &self.target).is_some_and(|it| it.user == job.settings.source.user);
-        Ok(!is_own && !has_definer_of(&wanted, &found, &self.origin, catalog, job.id))
-    }
-
-    async fn undo_direct_definition(
-        &mut self,
-        object: &(ObjectKind, Name),
         job: &mut Job,
     ) -> Result<()> {
-        let (kind, name) = object;
-        if job.is_left_out(*kind, name) {
+        let present = find(&mut self.target, kind, name).await?;
+        if kind == ObjectKind::Trigger {
+            // It would fire for the rows that the import writes.
+            if present.is_some() {
+                self.target.drop_object(kind, name).await?;
+                job.note(format!(
+                    "A client created trigger {name} on the old server after the cutover. It was dropped."
+                ));
+            }
             return Ok(());
         }
-        if *kind == ObjectKind::Trigger {
-            self.target.drop_object(*kind, name).await?;
-        } else {
-            job.checkpoint.has_stale_list = true;
-            if !job.checkpoint.stale.insert(object.clone()) {
-                return Ok(());
-            }
+        if job.is_left_out(kind, present.as_ref().map_or(name, |it| &it.0)) {
+            return Ok(());
         }
-        job.note(format!(
-            "The old server's {} {name} differed from the cluster's, which prevails.",
-            kind.word()
-        ));
+
+        match (find(&mut self.origin, kind, name).await?, present) {
+            (Some((name, _)), _) => {
+                job.checkpoint.has_stale_list = true;
+                if job.checkpoint.stale.insert((kind, name.clone())) {
+                    job.note(format!(
+                        "A client changed {} {name} on the old server after the cutover. The cluster's \
+                         definition prevails.",
+                        kind.word()
+                    ));
+                }
+            }
+            // This may be its only copy.
+            (None, Some((name, status)))
+                if !job.checkpoint.stale.contains(&(kind, name.clone())) =>
+            {
+                let mut reason =
+                    "a client created it on the old server after the cutover".to_owned();
+                if kind == ObjectKind::Event && status == "ENABLED" {
+                    self.target.set_event(&name, "DISABLE").await?;
+                    reason += ", where it is now disabled";
+                }
+                job.leave_out(kind.word(), name.to_string(), reason);
+            }
+            (None, _) => {}
+        }
         Ok(())
     }
 }

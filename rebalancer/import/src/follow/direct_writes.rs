@@ -153,7 +153,7 @@ impl Server {
 impl Link {
     /// Records the direct writes so far, if the old server is the target.
     pub(crate) async fn find_direct_writes(&mut self, tracker: &mut Tracker) -> Result<()> {
-        let (importer, job) = (&tracker.importer, &mut tracker.job);
+        let job = &mut tracker.job;
         let from = job.switch.scanned_to.clone().filter(|_| self.target.side == Side::Source);
         let Some(from) = from else { return Ok(()) };
         let (end, address) =
@@ -173,12 +173,8 @@ impl Link {
         };
         match scanned.await {
             Ok(mut scan) if !end.precedes(&from) => {
-                Box::pin(self.undo_direct_definitions(
-                    &std::mem::take(&mut scan.objects),
-                    &importer.catalog(),
-                    job,
-                ))
-                .await?;
+                Box::pin(self.undo_direct_definitions(&std::mem::take(&mut scan.objects), job))
+                    .await?;
                 if scan.own_session.is_none() {
                     scan.own_session =
                         self.target.value("SELECT CONNECTION_ID()").await?.parse().ok();

@@ -50,7 +50,9 @@ pub(crate) async fn sync(
             let is = |entry: &LeftOut, name: &Name| {
                 entry.kind == kind.word() && entry.name == name.to_string()
             };
-            kept.retain(|entry| !wanted.iter().any(|(name, _)| is(entry, name)));
+            let stale = job.checkpoint.stale.iter().filter(|it| it.0 == kind).map(|it| &it.1);
+            let superseded = Vec::from_iter(wanted.iter().map(|it| &it.0).chain(stale));
+            kept.retain(|entry| !superseded.iter().any(|name| is(entry, name)));
             let mut present = target.objects(&database, kind).await?;
             present.retain(|(name, _)| !kept.iter().any(|entry| is(entry, name)));
             let outdated = outdated(kind, [&wanted, &present], &job.checkpoint.stale);
@@ -120,9 +122,11 @@ impl Pair<'_> {
     ) -> Result<Result<Option<Replacement>, String>> {
         let Self { origin, target, dialect } = self;
         let Some(mut object) = origin.listed_object(kind, name).await? else { return Ok(Ok(None)) };
-        let changed = dialect.changed_defaults.in_program(&object.definition);
-        if let Some(change) = changed.filter(|_| dialect.keeps_collations) {
-            return Ok(Err(format!("{change}; {}", crate::dialect::COLLATION_REMEDY)));
+        if let Some(reason) = dialect.changed_collation(&object.definition) {
+            return Ok(Err(reason));
+        }
+        if let Some(reason) = changed_meaning(origin, target, &object).await? {
+            return Ok(Err(format!("{reason}; rename it")));
         }
         let mut state = None;
         match target.side {
@@ -132,9 +136,6 @@ impl Pair<'_> {
                 definers::restore_recorded(&mut object, origin, job, &meta.catalog());
             }
             Side::Cluster => {
-                if let Some(reason) = changed_meaning(origin, target, &object).await? {
-                    return Ok(Err(format!("{reason}; rename it")));
-                }
                 definers::for_cluster(&mut object, origin, &meta.catalog(), job.id);
                 if kind == ObjectKind::Sequence {
                     state = sequences::read_state(origin, name).await?;

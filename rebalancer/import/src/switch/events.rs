@@ -226,7 +226,7 @@ fn is_frequent(event: &Event) -> bool {
         .is_some_and(|it| !Interval::is_in_months(&it.unit) && it.length < PERIOD_MIN_S)
 }
 
-pub(crate) async fn runs_events(server: &mut Server) -> Result<bool> {
+async fn runs_events(server: &mut Server) -> Result<bool> {
     Ok(!matches!(&*server.value("SELECT @@global.event_scheduler").await?, "OFF" | "DISABLED"))
 }
 
