@@ -227,16 +227,18 @@ fn is_encoded_name(kind: TokenKind, text: &[u8]) -> bool {
 
 impl<'a> Tokens<'a> {
     /// The range of the body of a stored program that begins at token `first`. Like a server's, it has the
-    /// `/* */` comments around it.
+    /// comments around it, but it never ends in a line comment, which would hide what is appended.
     pub fn body_range(&self, first: usize) -> Option<std::ops::Range<usize>> {
         let (start, last) = (self.tokens.get(first)?.span.range().start, self.tokens.last()?);
         let is_plain = |it: &&Comment| {
-            it.kind == CommentKind::Block && str::from_utf8(it.span.of(self.sql)).is_ok()
+            matches!(it.kind, CommentKind::Block | CommentKind::Line)
+                && str::from_utf8(it.span.of(self.sql)).is_ok()
         };
         let before =
             |token: usize| self.comments.iter().filter(move |it| it.before_token as usize == token);
         let leading = before(first).rev().take_while(is_plain).last();
-        let trailing = before(self.tokens.len()).take_while(is_plain).last();
+        let trailing = before(self.tokens.len()).take_while(is_plain);
+        let trailing = trailing.filter(|it| it.kind == CommentKind::Block).last();
         let trailing = trailing.filter(|_| last.kind != TokenKind::Semicolon);
         Some(
             leading.map_or(start, |it| it.span.range().start)

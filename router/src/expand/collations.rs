@@ -49,12 +49,18 @@ pub(super) fn with_own_collation(
     let edit = |at: usize| {
         let range = pieces.start_of(at)..pieces.end_of(at + 1);
         let literal = &select[range.clone()];
-        // A definition is stored with this form of the strings that need escapes or are not ASCII.
-        let is_plain = !literal.starts_with(b"_") || literal.starts_with(b"_utf8mb4 x'");
+        let is_plain = !literal.starts_with(b"_") || is_escaped_ascii(literal);
         (is_plain || literal.starts_with(own.as_bytes())).then_some(())?;
         let text = coercible::with_collation(literal, collation, connection, reading.mode)?;
         Some((range, text))
     };
     let strings = coercible::uncoerced(&pieces, None, reading.catalog);
     shardline_syntax::ddl::splice(&select, Vec::from_iter(strings.into_iter().filter_map(edit)))
+}
+
+/// Whether it is the stored form of an ASCII string that has escapes, but no introducer. Definitions of
+/// earlier releases have that form for other strings with an introducer too.
+fn is_escaped_ascii(literal: &[u8]) -> bool {
+    let digits = literal.strip_prefix(b"_utf8mb4 x'").and_then(|it| it.strip_suffix(b"'"));
+    digits.is_some_and(|it| it.iter().step_by(2).all(|high| *high < b'8'))
 }

@@ -154,6 +154,12 @@ fn render_mode_independent(tokens: &Tokens<'_>, from: usize, to: usize) -> Optio
         if before.is_some() && !tokens.is_adjacent(index) {
             crate::lexer::push_space(&mut text);
         }
+        let is_introduced = before.is_some_and(|one| tokens.text(one) == b"_utf8mb4");
+        if let Some(digits) = bytes.strip_prefix(b"x'").filter(|_| is_introduced) {
+            // A small letter marks the strings that have no introducer in the view.
+            text.extend([b"X'", digits].concat());
+            continue;
+        }
         let simple = bytes.is_ascii() && !bytes.contains(&b'\\');
         if token.kind != TokenKind::String || simple {
             text.extend_from_slice(bytes);

@@ -268,16 +268,19 @@ async fn bodies_keep_their_comments_and_views_their_escaped_strings() -> Result<
             &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) {placement}"),
             "INSERT INTO t VALUES (1, 1)",
             "CREATE PROCEDURE p() SELECT 1 /* ticket */",
-            "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO DO 1 /* ticket */",
+            "CREATE EVENT e ON SCHEDULE EVERY 1 YEAR DISABLE DO -- approved\nDO 1 /* ticket */",
             "CREATE TRIGGER g BEFORE INSERT ON t FOR EACH ROW SET NEW.n = 2 /* ticket */",
             "SET NAMES latin1 COLLATE latin1_bin",
             "CREATE VIEW v AS SELECT CONCAT('o''neil', n) = CONCAT('O''NEIL', n) AS c FROM t",
+            "SET NAMES utf8mb4 COLLATE utf8mb4_bin",
+            "CREATE VIEW introduced AS SELECT _utf8mb4'é' a, _utf8mb4 x'C3A9' b, 'é' c FROM t",
             "SET NAMES utf8mb4",
         ];
         sql::run(&mut side, &setup).await?;
         let mut found = Vec::new();
         for query in [
             "SELECT c FROM v",
+            "SELECT CONCAT(a = 'É', b = 'É', c = 'É' COLLATE utf8mb4_bin, COLLATION(c)) FROM introduced",
             "SELECT routine_definition FROM information_schema.routines WHERE routine_schema = DATABASE()",
             "SELECT event_definition FROM information_schema.events WHERE event_schema = DATABASE()",
             "SELECT action_statement FROM information_schema.triggers WHERE trigger_schema = DATABASE()",
