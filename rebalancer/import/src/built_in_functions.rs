@@ -44,7 +44,7 @@ pub(crate) async fn changed_meaning(
     })
 }
 
-/// Whether the shards lack a built-in function of the source, for each name that was looked up.
+/// Whether the target lacks a built-in function of the origin, for each name that was looked up.
 #[derive(Default)]
 pub(crate) struct MissingFunctions(BTreeMap<String, bool>);
 
@@ -53,7 +53,7 @@ impl MissingFunctions {
     pub(crate) async fn called_by(
         &mut self,
         object: &Object,
-        (source, cluster): (&mut Server, &mut Server),
+        (origin, target): (&mut Server, &mut Server),
         dialect: &Dialect,
     ) -> Result<Vec<String>> {
         let mut missing = Vec::new();
@@ -62,15 +62,28 @@ impl MissingFunctions {
             object.sql_mode(),
         ) {
             if !self.0.contains_key(&name) {
-                let is_missing = resolve(source, &name, ImportError::code).await?
+                let is_missing = resolve(origin, &name, ImportError::code).await?
                     == Resolution::Native
-                    && resolve(cluster, &name, ImportError::code).await? == Resolution::Stored;
+                    && resolve(target, &name, ImportError::code).await? == Resolution::Stored;
                 self.0.insert(name.clone(), is_missing);
             }
             missing.extend(Some(name).filter(|it| self.0[it]));
         }
         Ok(missing)
     }
+}
+
+/// Says why the old server could not run an object of the cluster, and what to do.
+pub(crate) async fn missing_on_source(
+    object: &Object,
+    (cluster, source): (&mut Server, &mut Server),
+    dialect: &Dialect,
+) -> Result<Option<String>> {
+    if cluster.release_series() == source.release_series() {
+        return Ok(None);
+    }
+    let missing = MissingFunctions::default().called_by(object, (cluster, source), dialect).await?;
+    Ok(missing.first().map(|it| format!("it calls {it}(), which the old server lacks; change it")))
 }
 
 fn called_names(sql: &str, sql_mode: &str) -> BTreeSet<String> {

@@ -25,7 +25,7 @@ const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEO
 const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
 /// What to do about a definition whose collation would change.
-pub(crate) const COLLATION_REMEDY: &str = "name the collation in its definition, or give the shards the source's default \
+pub(crate) const COLLATION_REMEDY: &str = "name the collation in its definition, or give the shards the old server's default \
      (character_set_collations on MariaDB 11)";
 
 /// What a server accepts.
@@ -99,6 +99,9 @@ impl Dialect {
 
     /// Adapts an object's statement and settings. It does without a collation that has no replacement.
     pub(crate) fn adapt_object(&self, object: &mut DefinitionEntry) {
+        if self.family == Family::Mariadb && !self.keeps_collations {
+            object.disarm_mariadb_comments();
+        }
         let mut settings = object.settings.take().unwrap_or_default();
         settings.sql_mode = self.sql_mode(&settings.sql_mode);
         for name in [&mut settings.collation, &mut settings.database_collation] {

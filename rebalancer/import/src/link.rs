@@ -18,7 +18,6 @@ use crate::{
 use data_encoding::HEXLOWER;
 use shardline_model::{catalog::Catalog, import::Side};
 use shardline_replicate::{apply::Applier, checkpoint, copy::Copier, key::Key};
-use shardline_router::lexer::SqlMode;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -86,8 +85,7 @@ impl Link {
 
     /// Whether the two sides are of different release series.
     pub(crate) fn has_other_version(&self) -> bool {
-        let series = |it: &Server| SqlMode::of_server(it.connection.version()).server_version / 100;
-        series(&self.origin) != series(&self.target)
+        self.origin.release_series() != self.target.release_series()
     }
 
     /// The cluster's catalog, if the cluster is the target.

@@ -19,6 +19,7 @@ use shardline_mysql::{
     stream::BinlogStream,
     version::status_statement,
 };
+use shardline_router::lexer::SqlMode;
 use shardline_wire::{auth::sealed::unseal, tls::Roots};
 use std::time::Duration;
 
@@ -201,6 +202,11 @@ impl Address {
 }
 
 impl Server {
+    /// Its major and minor version, as in 1011.
+    pub(crate) fn release_series(&self) -> u32 {
+        SqlMode::of_server(self.connection.version()).server_version / 100
+    }
+
     pub(crate) fn family(&self) -> Family {
         self.connection.family()
     }

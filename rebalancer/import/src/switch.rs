@@ -9,6 +9,7 @@ mod events;
 pub(crate) mod suspended_events;
 
 use crate::{
+    built_in_functions::missing_on_source,
     definers,
     error::{ImportError, Result},
     job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
@@ -134,11 +135,17 @@ impl Link {
         Ok(triggers)
     }
 
-    fn refuse_changed_collations(&self, triggers: &[Object]) -> Result<()> {
-        for Object { name, definition, .. } in triggers {
-            if let Some(reason) = self.dialect.changed_collation(definition) {
+    /// Fails if one of the cluster's triggers would behave differently on the old server.
+    async fn refuse_changed_triggers(&mut self, triggers: &[Object]) -> Result<()> {
+        for trigger in triggers {
+            let servers = (&mut self.origin, &mut self.target);
+            let missing = missing_on_source(trigger, servers, &self.dialect).await?;
+            if let Some(reason) =
+                missing.or_else(|| self.dialect.changed_collation(&trigger.definition))
+            {
                 return Err(ImportError::Blocked(format!(
-                    "trigger {name} would compare strings differently on the old server: {reason}, or pass --force"
+                    "trigger {} would behave differently on the old server: {reason}, or pass --force",
+                    trigger.name
                 )));
             }
         }
@@ -217,7 +224,7 @@ impl Link {
             let triggers =
                 if is_cutover { Vec::new() } else { self.triggers_for_source(tracker).await? };
             if !force {
-                self.refuse_changed_collations(&triggers)?;
+                self.refuse_changed_triggers(&triggers).await?;
             }
             self.catch_up(tracker).await?;
             let (held_at, held) = (Instant::now(), hold(tracker).await?);

@@ -41,6 +41,27 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_from_mysql_does_not_turn_a_comment_into_code() -> Result<()> {
+        let mysqld = mysql_programs()?.server.display().to_string();
+        let source =
+            UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
+        let setup = [
+            "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE FUNCTION d.f() RETURNS INT DETERMINISTIC BEGIN RETURN 100 /*M! +5 */; END",
+        ];
+        sql::run(&mut source.connect().await?, &setup).await?;
+        let place = source.dir().join("kept").display().to_string();
+        let backup = json(&source, &["backup", "create", "--to", &place]).await?;
+
+        let target = UpCluster::start(&ONE_SHARD, None).await?;
+        let id = backup["id"].as_str().context("no id")?;
+        ends_with(&target, 0, &["restore", "start", id, "--from", &place, "--yes"]).await?;
+        assert_eq!(sql::value(&mut target.connect().await?, "SELECT d.f()").await?, "100");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_function_that_mysql_has_built_in_is_restored_only_by_force() -> Result<()> {
         let source = UpCluster::start(&ONE_SHARD, None).await?;
         let setup = [

@@ -58,6 +58,7 @@ async fn the_check_names_each_obstacle_and_changes_nothing() -> Result<()> {
         "warning: The trigger shop.g calls CONNECTION_ID()",
         "warning: shop.old uses MyISAM",
         "warning: The account cannot drop and create the triggers of shop",
+        "warning: After a rollback, the triggers and events of shop",
         "warning: The source keeps its binlog for 600 s",
     ];
     has_all(&import.ends_with(5, &format!("check {arguments}")).await?, &expected)?;

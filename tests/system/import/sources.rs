@@ -215,7 +215,7 @@ async fn mysql_definitions_and_documents_keep_their_meaning() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rollback_to_mysql_refuses_a_function_that_a_built_in_would_hide() -> Result<()> {
+async fn a_rollback_to_mysql_refuses_calls_that_would_change() -> Result<()> {
     let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
     let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
     source
@@ -228,5 +228,27 @@ async fn a_rollback_to_mysql_refuses_a_function_that_a_built_in_would_hide() -> 
 
     let refusal = import.ends_with(1, "rollback 1 --yes").await?;
     ensure!(refusal.contains("function shop.is_uuid is left out"), "{refusal}");
+
+    let changes = [
+        "DROP FUNCTION shop.is_uuid",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, v TEXT)",
+        "CREATE TRIGGER shop.g BEFORE INSERT ON shop.t FOR EACH ROW SET NEW.v = SFORMAT('{}', 1)",
+    ];
+    sql::run(&mut cluster.connect().await?, &changes).await?;
+    let refusal = import.ends_with(1, "rollback 1 --yes").await?;
+    ensure!(refusal.contains("trigger shop.g") && refusal.contains("SFORMAT()"), "{refusal}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_comment_of_mysql_does_not_become_code() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let create = "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER \
+                  BEGIN RETURN 100 /*M! +5 */; END";
+    source.run(&["CREATE DATABASE shop", create]).await?;
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    assert_eq!(sql::value(&mut cluster.connect().await?, "SELECT shop.f()").await?, "100");
     Ok(())
 }

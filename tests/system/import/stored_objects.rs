@@ -289,12 +289,14 @@ mod slow {
             "CREATE DEFINER = strong PROCEDURE owned() DO 1",
             "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
             "CREATE VIEW added AS SELECT 1 x",
+            "ALTER TABLE t ADD KEY (v)",
             "CREATE OR REPLACE DEFINER = migrator VIEW taken AS SELECT 1 x",
         ];
         source.run(&direct).await?;
         sql::run(&mut cluster.connect().await?, &["CREATE VIEW shop.later AS SELECT 1 x"]).await?;
         let status = import.ends_with(0, "rollback 1 --yes").await?;
         ensure!(status.matches("definition prevails").count() == 7, "{status}");
+        ensure!(status.contains("A client altered shop.t"), "{status}");
         ensure!(status.contains("trigger shop.stray") && !status.contains("untouched"), "{status}");
 
         let mut old = source.server.connect().await?;
@@ -311,7 +313,7 @@ mod slow {
         let definer = "SELECT definer FROM information_schema.views WHERE table_name = 'untouched'";
         assert_eq!(sql::value(&mut old, definer).await?, "weak@%");
 
-        import.ends_with(0, "verify 1").await?;
+        import.ends_with(0, "verify 1 --repair").await?;
         source.run(&["SET sql_log_bin = 0", "ALTER TABLE shop.t COMMENT 'ledger'"]).await?;
         let report = import.ends_with(1, "verify 1").await?;
         ensure!(report.contains("shop.t"), "{report}");

@@ -164,9 +164,12 @@ pub(super) async fn create(
             entry.set_definer(&AccountName::of(&key).exact_definer_clause());
         }
     }
+    let mut session = Session::for_schema_changes(target).await?;
+    if !manifest.is_mariadb && session.is_mariadb().await? {
+        entries.iter_mut().for_each(DefinitionEntry::disarm_mariadb_comments);
+    }
     let (events, entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|it| it.kind == "EVENT");
-    let mut session = Session::for_schema_changes(target).await?;
     let mut rejected = create_all(&mut session, &entries, &databases).await?;
     let (mut notes, mut to_enable) = (Vec::new(), Vec::new());
     for entry in &events {

@@ -9,6 +9,7 @@ use crate::{
     error::Result,
     follow::Reader,
     job::{ObjectKind, Settings},
+    objects::KINDS,
     server::{Server, Sides},
 };
 use shardline_model::{
@@ -46,6 +47,8 @@ const BEHAVIOR: [&str; 7] = [
 const RETENTION_MIN_S: u64 = 86_400;
 /// Without these, a server hides tables or objects from the account.
 const TO_READ: [&str; 5] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "EXECUTE"];
+/// With one of these, or `SUPER`, an account can name another one as a definer.
+const TO_SET_DEFINERS: [&str; 3] = ["SET USER", "SET_USER_ID", "SET_ANY_DEFINER"];
 const TO_WRITE: [&str; 7] = ["INSERT", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "INDEX"];
 
 type Variables = BTreeMap<String, String>;
@@ -289,6 +292,11 @@ async fn check_privileges(
             report.add(Warning, "privileges", message, fix);
         }
     }
+    let may_set_definers = privileges.everywhere().names().contains(&"SUPER")
+        || lines.iter().any(|line| TO_SET_DEFINERS.iter().any(|it| line.contains(it)));
+    if may_read && !may_set_definers && !settings.follows_only {
+        warn_of_lost_definers(source, settings, report).await?;
+    }
     let accounts = b"SELECT 1 FROM mysql.user LIMIT 0; SELECT 1 FROM mysql.db LIMIT 0";
     if settings.with_accounts && !source.run_unless(accounts, &[1044, 1142]).await? {
         report.add(
@@ -299,4 +307,26 @@ async fn check_privileges(
         );
     }
     Ok(may_read)
+}
+
+async fn warn_of_lost_definers(
+    source: &mut Server,
+    settings: &Settings,
+    report: &mut Report,
+) -> Result<()> {
+    for database in &settings.databases {
+        let mut has_objects = false;
+        for kind in KINDS.into_iter().filter(|it| *it != ObjectKind::Sequence) {
+            has_objects = has_objects || !source.objects(database, kind).await?.is_empty();
+        }
+        if has_objects {
+            let message = format!(
+                "After a rollback, the triggers and events of {database}, and the views and routines that \
+                 have changed since the cutover, would run with this account's privileges."
+            );
+            let fix = "GRANT SET USER (MySQL: SET_ANY_DEFINER) ON *.* to the account.";
+            report.add(Warning, "privileges", message, fix);
+        }
+    }
+    Ok(())
 }

@@ -103,6 +103,14 @@ impl Scan {
                 Effect::Objects(kind, names) if kind != ObjectKind::Sequence => {
                     self.objects.extend(names.into_iter().map(|name| (kind, name)));
                 }
+                Effect::Replay(names) | Effect::Copy(names) if changes_definition(&query) => {
+                    for name in names {
+                        job.note(format!(
+                            "A client altered {name} on the old server after the cutover. A rollback keeps \
+                             what `verify` does not report; compare SHOW CREATE TABLE on both sides."
+                        ));
+                    }
+                }
                 Effect::EventStatus(name) => drop(self.objects.insert((ObjectKind::Event, name))),
                 _ => {}
             },
@@ -138,6 +146,13 @@ fn moves_rows(query: &Query) -> bool {
         matches!(it.subject, Subject::Rename(_) | Subject::Alter { .. })
             && it.subject.tables().len() > 1
     })
+}
+
+/// Whether it is a client's change of an existing table's definition.
+fn changes_definition(query: &Query) -> bool {
+    !query.sql.starts_with(OWN_COMMENT.as_bytes())
+        && LoggedStatement::read(query)
+            .is_some_and(|it| matches!(it.subject, Subject::Alter { .. }))
 }
 
 impl Server {

@@ -2,7 +2,7 @@
 
 use super::{Object, definer_note, left_behind};
 use crate::{
-    built_in_functions::changed_meaning,
+    built_in_functions::{changed_meaning, missing_on_source},
     definers,
     dialect::Dialect,
     error::{ImportError, Result},
@@ -132,6 +132,9 @@ impl Pair<'_> {
         match target.side {
             // Setting a sequence would count as a client's write there.
             Side::Source => {
+                if let Some(reason) = missing_on_source(&object, (origin, target), dialect).await? {
+                    return Ok(Err(reason));
+                }
                 await_definer(&mut object, origin, meta).await?;
                 definers::restore_recorded(&mut object, origin, job, &meta.catalog());
             }
