@@ -98,6 +98,15 @@ pub fn tokens<'s>(sql: &'s [u8], sql_mode: &str) -> Option<Tokens<'s>> {
     Lexer::tokenize(sql, SqlMode { utf8: true, utf8_names: true, ..mode }).ok()
 }
 
+/// Returns the collations that a definition names.
+pub fn collation_names(create: &str) -> Vec<String> {
+    let Some(tokens) = tokens(create.as_bytes(), "") else { return Vec::new() };
+    let keywords = (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "COLLATE"));
+    let names =
+        keywords.map(|at| at + if tokens.kind(at + 1) == Some(TokenKind::Equal) { 2 } else { 1 });
+    names.filter_map(|at| tokens.identifier(at)).map(String::from).collect()
+}
+
 /// Returns the character sets of types, conversions and strings that have no collation, within at least
 /// `depth_min` parentheses. The strings of a program with dynamic SQL are read as SQL too.
 fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {

@@ -6,6 +6,7 @@ pub mod default_collations;
 pub mod definition;
 pub mod generated;
 pub mod object;
+pub mod other_family;
 mod query;
 pub mod rounding;
 pub mod stopwords;

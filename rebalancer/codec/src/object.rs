@@ -115,23 +115,6 @@ impl DefinitionEntry {
         self.set_statement(&bytes);
     }
 
-    /// Prepares a program of MySQL for MariaDB, which would execute its `/*M! */` comments.
-    pub fn disarm_mariadb_comments(&mut self) {
-        let sql_mode = self.settings.as_ref().map_or("", |it| &it.sql_mode);
-        let mysql = SqlMode { utf8: true, utf8_names: true, ..SqlMode::of_server("8.4.0") };
-        let mode = mysql.changed_to(sql_mode).unwrap_or(mysql);
-        self.edit(|text| {
-            let comments = Lexer::tokenize(text.as_bytes(), mode).map(|it| it.comments);
-            let mut disarmed = text.to_owned();
-            for start in comments.iter().flatten().rev().map(|it| it.span.range().start) {
-                if text[start..].starts_with("/*M!") {
-                    disarmed.insert(start + 2, ' ');
-                }
-            }
-            disarmed
-        });
-    }
-
     /// Gives an event that is enabled another status.
     pub fn disable(&mut self, status: &str) {
         self.replace(status, |_, tokens| {
@@ -279,17 +262,6 @@ mod tests {
             object.set_definer("");
             assert_eq!(object.create, format!("{before}{after}"));
         }
-    }
-
-    #[test]
-    fn only_mariadb_comments_are_disarmed() {
-        let mut function =
-            object("FUNCTION", b"RETURN '/*M! a */\xff' /*M! +5 */ /*M!100100 +1 */ /* M */");
-        function.disarm_mariadb_comments();
-        assert_eq!(
-            function.statement(),
-            b"RETURN '/*M! a */\xff' /* M! +5 */ /* M!100100 +1 */ /* M */"
-        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Finds what would stop an import, or make it incomplete. It changes nothing on either side.
 
+mod other_family;
 mod schema;
 mod settings;
 

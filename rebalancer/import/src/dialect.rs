@@ -3,7 +3,7 @@
 
 use shardline_binlog::Family;
 pub(crate) use shardline_codec::default_collations::tokens;
-use shardline_codec::{default_collations::ChangedDefaults, object::DefinitionEntry};
+use shardline_codec::{default_collations::ChangedDefaults, object::DefinitionEntry, other_family};
 use shardline_router::lexer::{TokenKind, Tokens};
 use shardline_syntax::ddl::splice;
 use std::{collections::BTreeSet, ops::Range};
@@ -75,10 +75,25 @@ impl Dialect {
         one == other || !self.keeps_collations || COLLATIONS.iter().any(has_both)
     }
 
-    /// Says how a view or a stored program would compare strings differently, and what to do.
-    pub(crate) fn changed_collation(&self, object: &DefinitionEntry) -> Option<String> {
-        let change = self.changed_defaults.in_program(object).filter(|_| self.keeps_collations)?;
-        Some(format!("{change}; {COLLATION_REMEDY}"))
+    /// Says why a view or a stored program would compute something else, and what to do.
+    pub(crate) fn changed_program(&self, object: &DefinitionEntry) -> Option<String> {
+        let sql_mode = object.settings.as_ref().map_or("", |it| &it.sql_mode);
+        let change = self.changed_defaults.in_program(object).filter(|_| self.keeps_collations);
+        let change = change.map(|it| format!("{it}; {COLLATION_REMEDY}"));
+        change.or_else(|| self.changed_by_family(&object.create, sql_mode))
+    }
+
+    /// The same for a table.
+    pub(crate) fn changed_table(&self, create: &str) -> Option<String> {
+        let change = self.changed_defaults.in_table(create).filter(|_| self.keeps_collations);
+        let change = change.map(|it| format!("{it}; {COLLATION_REMEDY}"));
+        change.or_else(|| self.changed_by_family(create, ""))
+    }
+
+    /// The part of those that concerns a definition of the other family.
+    pub(crate) fn changed_by_family(&self, create: &str, sql_mode: &str) -> Option<String> {
+        let change = other_family::changed_behavior(create, sql_mode, self.family);
+        change.filter(|_| !self.keeps_collations).map(|it| format!("{it}; define it without that"))
     }
 
     /// Replaces the collations and functions that the server lacks.
@@ -99,8 +114,8 @@ impl Dialect {
 
     /// Adapts an object's statement and settings. It does without a collation that has no replacement.
     pub(crate) fn adapt_object(&self, object: &mut DefinitionEntry) {
-        if self.family == Family::Mariadb && !self.keeps_collations {
-            object.disarm_mariadb_comments();
+        if !self.keeps_collations {
+            other_family::adapt_program(object, self.family);
         }
         let mut settings = object.settings.take().unwrap_or_default();
         settings.sql_mode = self.sql_mode(&settings.sql_mode);

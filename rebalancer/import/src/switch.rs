@@ -141,7 +141,7 @@ impl Link {
             let servers = (&mut self.origin, &mut self.target);
             let missing = missing_on_source(trigger, servers, &self.dialect).await?;
             if let Some(reason) =
-                missing.or_else(|| self.dialect.changed_collation(&trigger.definition))
+                missing.or_else(|| self.dialect.changed_program(&trigger.definition))
             {
                 return Err(ImportError::Blocked(format!(
                     "trigger {} would behave differently on the old server: {reason}, or pass --force",

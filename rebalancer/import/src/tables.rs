@@ -22,10 +22,13 @@ use shardline_model::{
     import::Side,
     sql::{quote_identifier, quote_string},
 };
+use shardline_mysql::connection::Error::Refused;
 use shardline_router::utf8_literal;
 use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeSet;
 
+/// The errors for unknown syntax, character sets, collations and types.
+const UNKNOWN_SYNTAX: [u16; 4] = [1064, 1115, 1273, 4161];
 /// The database or the table does not exist, or the name is a view's.
 pub(crate) const MISSING: [u16; 3] = [1049, 1146, 1347];
 
@@ -326,6 +329,41 @@ pub(crate) async fn drop_table(target: &mut Server, name: &Name) -> Result<()> {
     }
 }
 
+impl Server {
+    /// Returns the origin's `CREATE TABLE` for this server, apart from [`Dialect::adapt`].
+    fn in_own_syntax(&self, create: &str, dialect: &Dialect) -> String {
+        let shown = ShownTable::parse(create);
+        match dialect.family {
+            Family::Mariadb => shown.for_mariadb(),
+            // They were JSON here before the import.
+            Family::Mysql if self.side == Side::Source => shown.with_json_types(),
+            Family::Mysql => create.to_owned(),
+        }
+    }
+
+    /// Says why this server cannot parse the origin's `CREATE TABLE`. It changes nothing.
+    pub(crate) async fn rejection_of(
+        &mut self,
+        create: &str,
+        dialect: &Dialect,
+    ) -> Result<Option<String>> {
+        let text = utf8_literal(dialect.adapt(&self.in_own_syntax(create, dialect), ""));
+        let sql = format!("USE information_schema; SET @sql = {text}; PREPARE trial FROM @sql");
+        let mut direct = self.open_direct().await?;
+        let prepared = direct.run(sql.as_bytes()).await.map_err(|it| self.failed(it));
+        direct.quit();
+        match prepared {
+            Err(ImportError::Server { error: Refused(error), .. })
+                if UNKNOWN_SYNTAX.contains(&error.code) =>
+            {
+                Ok(Some(format!("the other server rejects its definition ({error})")))
+            }
+            Err(error) if !error.is_rejection() => Err(error),
+            Ok(_) | Err(_) => Ok(None),
+        }
+    }
+}
+
 /// Replaces a table of the target by an empty one with the origin's [`exact_definition`]. Returns false
 /// if the origin has no such table.
 pub(crate) async fn define_table(
@@ -335,11 +373,9 @@ pub(crate) async fn define_table(
     create: Option<String>,
 ) -> Result<bool> {
     drop_table(target, name).await?;
-    let Some(mut create) = create else { return Ok(false) };
+    let Some(create) = create else { return Ok(false) };
     target.free_table_name(name).await?;
-    if dialect.family == Family::Mariadb {
-        create = ShownTable::parse(&create).for_mariadb();
-    }
+    let create = target.in_own_syntax(&create, dialect);
     target.use_database(&name.0).await?;
     let stopwords = origin.stopwords(name, &create).await?;
     let mut created = Ok(());

@@ -95,6 +95,14 @@ impl Tracker {
         self.job.pending(&self.importer.meta.catalog())
     }
 
+    /// Whether the operator has asked to discard what only the old server has.
+    pub(crate) fn accepts_loss(&self) -> bool {
+        matches!(
+            self.pending(),
+            Some((_, Request::Verify { repair: true } | Request::Rollback { force: true }))
+        )
+    }
+
     /// Records the outcome of a request.
     pub(crate) async fn answer(&mut self, serial: u64, error: Option<&ImportError>) -> Result<()> {
         self.job.answered = (serial, error.map(ToString::to_string));

@@ -9,7 +9,6 @@ mod row_contents;
 
 use crate::{
     Inconsistency,
-    dialect::COLLATION_REMEDY,
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
@@ -310,10 +309,9 @@ impl Link {
             return Err(ImportError::Blocked(format!("{problem}; {REMEDY}")));
         }
         if let Some(schema) = &wanted
-            && let Some(change) = self.dialect.changed_defaults.in_table(&schema.create)
-            && self.dialect.keeps_collations
+            && let Some(change) = self.dialect.changed_table(&schema.create)
         {
-            return Err(ImportError::Blocked(format!("{change}; {COLLATION_REMEDY}")));
+            return Err(ImportError::Blocked(change));
         }
         if let Some(schema) =
             wanted.as_ref().filter(|_| self.target.side == shardline_model::import::Side::Cluster)

@@ -41,7 +41,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_restore_from_mysql_does_not_turn_a_comment_into_code() -> Result<()> {
+    async fn a_restore_from_mysql_keeps_the_behavior_of_programs() -> Result<()> {
         let mysqld = mysql_programs()?.server.display().to_string();
         let source =
             UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
@@ -49,6 +49,8 @@ mod slow {
             "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci",
             "CREATE DATABASE d COLLATE utf8mb4_general_ci",
             "CREATE FUNCTION d.f() RETURNS INT DETERMINISTIC BEGIN RETURN 100 /*M! +5 */; END",
+            "CREATE FUNCTION d.g() RETURNS TIME DETERMINISTIC RETURN '10:00:00.9'",
+            "CREATE DATABASE e COLLATE utf8mb4_0900_as_cs",
         ];
         sql::run(&mut source.connect().await?, &setup).await?;
         let place = source.dir().join("kept").display().to_string();
@@ -56,8 +58,18 @@ mod slow {
 
         let target = UpCluster::start(&ONE_SHARD, None).await?;
         let id = backup["id"].as_str().context("no id")?;
+        let refusal =
+            ends_with(&target, 1, &["restore", "start", id, "--from", &place, "--yes"]).await?;
+        ensure!(refusal.contains("nothing was changed: database e has the collation"), "{refusal}");
+
+        let backup =
+            json(&source, &["backup", "create", "--database", "d", "--to", &place]).await?;
+        let id = backup["id"].as_str().context("no id")?;
         ends_with(&target, 0, &["restore", "start", id, "--from", &place, "--yes"]).await?;
-        assert_eq!(sql::value(&mut target.connect().await?, "SELECT d.f()").await?, "100");
+        assert_eq!(
+            sql::rows(&mut target.connect().await?, "SELECT d.f(), d.g()").await?,
+            [["100", "10:00:01"]]
+        );
         Ok(())
     }
 

@@ -241,14 +241,71 @@ async fn a_rollback_to_mysql_refuses_calls_that_would_change() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_comment_of_mysql_does_not_become_code() -> Result<()> {
+async fn programs_of_mysql_keep_their_behavior_or_stop_the_import() -> Result<()> {
     let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
     let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
     let create = "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC SQL SECURITY INVOKER \
                   BEGIN RETURN 100 /*M! +5 */; END";
-    source.run(&["CREATE DATABASE shop", create]).await?;
+    let rounded = "CREATE FUNCTION shop.booked() RETURNS DATETIME DETERMINISTIC SQL SECURITY INVOKER \
+                   BEGIN DECLARE d DATETIME DEFAULT '2026-12-31 23:59:59.9'; RETURN d; END";
+    let masked = "CREATE VIEW shop.masked AS SELECT REGEXP_REPLACE('ab', '(a)', '$1-') AS x";
+    source.run(&["CREATE DATABASE shop", create, rounded, masked]).await?;
+    let (code, report, _) = import.output(&format!("check {}", source.arguments("shop"))).await?;
+    ensure!(code != Some(0) && report.contains("view shop.masked would behave"), "{report}");
+
+    source.run(&["DROP VIEW shop.masked"]).await?;
     import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
-    assert_eq!(sql::value(&mut cluster.connect().await?, "SELECT shop.f()").await?, "100");
+    let found = sql::rows(&mut cluster.connect().await?, "SELECT shop.f(), shop.booked()").await?;
+    assert_eq!(found, [["100", "2027-01-01 00:00:00"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_copied_back_to_mysql_keeps_what_mariadb_lacks() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, j JSON, a INT CHECK (a > 0), u INT)",
+        r#"INSERT INTO shop.t VALUES (1, '{"a": [1, "é"]}', 1, 1)"#,
+        "CREATE TABLE shop.place (id INT PRIMARY KEY, g POINT SRID 4326)",
+    ];
+    source.run(&setup).await?;
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
+    let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
+
+    sql::run(&mut client, &["ALTER TABLE shop.t MODIFY u BIGINT"]).await?;
+    import.ends_with(0, "verify 1").await?;
+    let shown = sql::rows(&mut old, "SHOW CREATE TABLE shop.t").await?.concat().concat();
+    ensure!(shown.contains("`j` json") && shown.contains("`u` bigint"), "{shown}");
+
+    sql::run(&mut client, &["ALTER TABLE shop.place ADD at DATETIME DEFAULT NOW()"]).await?;
+    let refusal = import.ends_with(1, "rollback 1 --yes").await?;
+    ensure!(refusal.contains("shop.place must be copied") && refusal.contains("SRID"), "{refusal}");
+    import.ends_with(0, "verify 1 --repair").await?;
+    import.ends_with(0, "rollback 1 --yes").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
+    let mysqld = server::mysql_programs()?.server.display().to_string();
+    let arguments = ["--shards", "1", "--compute", "0", "--mariadbd", &mysqld];
+    let (source, cluster) =
+        tokio::try_join!(Source::start("shop"), UpCluster::start(&arguments, None))?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.plain (id INT PRIMARY KEY, j JSON, n TEXT)",
+        "CREATE TABLE shop.typed (id INT PRIMARY KEY, u UUID)",
+        "SET sql_mode = SIMULTANEOUS_ASSIGNMENT",
+        "CREATE PROCEDURE shop.p() DO 1",
+    ];
+    source.run(&setup).await?;
+    let check = format!("check {}", source.arguments("shop"));
+    let (code, report, _) = ImportCommand::of(&cluster).output(&check).await?;
+    ensure!(code != Some(0) && !report.contains("shop.plain cannot"), "{report}");
+    ensure!(report.contains("shop.typed cannot be imported"), "{report}");
+    ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())
 }

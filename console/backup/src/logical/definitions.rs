@@ -11,6 +11,7 @@ use super::{
 };
 use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_admin::error::OperationError;
+use shardline_codec::other_family;
 use shardline_model::{
     account::AccountName, catalog::Catalog, event::Event, id::ShardId, sql::quote_qualified,
 };
@@ -165,8 +166,8 @@ pub(super) async fn create(
         }
     }
     let mut session = Session::for_schema_changes(target).await?;
-    if !manifest.is_mariadb && session.is_mariadb().await? {
-        entries.iter_mut().for_each(DefinitionEntry::disarm_mariadb_comments);
+    if let Some(family) = manifest.other_family(session.is_mariadb().await?) {
+        entries.iter_mut().for_each(|it| other_family::adapt_program(it, family));
     }
     let (events, entries): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|it| it.kind == "EVENT");

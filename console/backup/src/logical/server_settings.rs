@@ -4,12 +4,17 @@
 use super::{manifest::Manifest, session::Session, target::Target};
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
+use shardline_binlog::Family;
 use shardline_codec::{
-    built_in_functions, default_collations::DefaultCollations, stopwords::Stopwords,
+    built_in_functions,
+    default_collations::{DefaultCollations, collation_names},
+    other_family,
+    stopwords::Stopwords,
 };
 use shardline_model::result_settings::{
     ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
 };
+use shardline_model::sql::quote_identifier;
 use std::collections::BTreeSet;
 
 const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
@@ -47,6 +52,13 @@ struct SettingsField {
 }
 
 impl Manifest {
+    /// Returns the family of the target's servers, if the backup is known to be from the other one.
+    pub(super) fn other_family(&self, is_mariadb: bool) -> Option<Family> {
+        let is_known = self.default_collations != DefaultCollations::default();
+        let family = if is_mariadb { Family::Mariadb } else { Family::Mysql };
+        (is_known && self.is_mariadb != is_mariadb).then_some(family)
+    }
+
     /// Writes it with the server settings.
     ///
     /// # Errors
@@ -120,6 +132,8 @@ pub struct ChangedObjects {
     collations: Vec<String>,
     /// A note for each function whose name is built in on only one side.
     functions: Vec<String>,
+    /// A note for each that the other server family would evaluate differently.
+    behaviors: Vec<String>,
     /// A note for each other setting that affects results.
     settings: Vec<String>,
     /// Between the families, no setting keeps the collations.
@@ -138,8 +152,11 @@ impl ChangedObjects {
         let changed = manifest.default_collations.changes(&default_collations(&mut server).await?);
         let hidden = hidden_functions(&mut server, manifest).await?;
         let own = result_settings(&mut server).await?;
-        let is_same_family = server.is_mariadb().await? == manifest.is_mariadb;
+        let is_mariadb = server.is_mariadb().await?;
+        let is_same_family = is_mariadb == manifest.is_mariadb;
+        let known = refuse_unknown_collations(&mut server, manifest).await;
         server.close().await;
+        known?;
 
         let tables = manifest.tables.iter().filter_map(|table| {
             Some((format!("TABLE {}", table.full_name()), changed.in_table(&table.create)?))
@@ -173,7 +190,11 @@ impl ChangedObjects {
             )
         });
         let (functions, settings) = (functions.collect(), settings.collect());
-        Ok(Self { collations, functions, settings, is_same_family, is_certain })
+        let behaviors = manifest
+            .other_family(is_mariadb)
+            .map(|it| changed_behaviors(manifest, it))
+            .unwrap_or_default();
+        Ok(Self { collations, functions, behaviors, settings, is_same_family, is_certain })
     }
 
     /// Fails if other servers or settings would keep the objects as they are.
@@ -185,6 +206,8 @@ impl ChangedObjects {
             ("collation", &self.collations, COLLATION_REMEDY)
         } else if self.is_certain && !self.functions.is_empty() {
             ("function", &self.functions, FUNCTION_REMEDY)
+        } else if !self.behaviors.is_empty() {
+            ("behavior", &self.behaviors, "restore on the server family that the backup is from")
         } else {
             return Ok(());
         };
@@ -198,8 +221,47 @@ impl ChangedObjects {
 
     /// Returns a note for each.
     pub fn into_notes(self) -> Vec<String> {
-        [self.collations, self.functions, self.settings].concat()
+        [self.collations, self.functions, self.behaviors, self.settings].concat()
     }
+}
+
+fn changed_behaviors(manifest: &Manifest, family: Family) -> Vec<String> {
+    let tables =
+        manifest.tables.iter().map(|it| (format!("TABLE {}", it.full_name()), &it.create, ""));
+    let programs = manifest
+        .definitions
+        .iter()
+        .map(|it| (it.label(), &it.create, it.settings.as_ref().map_or("", |it| &it.sql_mode)));
+    let notes = tables.chain(programs).filter_map(|(label, create, sql_mode)| {
+        let reason = other_family::changed_behavior(create, sql_mode, family)?;
+        Some(format!("{label} behaves differently on these servers: {reason}"))
+    });
+    notes.collect()
+}
+
+/// Fails if a table or a database names a collation that the server lacks.
+async fn refuse_unknown_collations(
+    server: &mut Session,
+    manifest: &Manifest,
+) -> Result<(), OperationError> {
+    const ER_UNKNOWN_COLLATION: u16 = 1273;
+    let databases =
+        manifest.databases.iter().map(|it| (format!("database {}", it.name), &it.create));
+    let tables = manifest.tables.iter().map(|it| (format!("table {}", it.full_name()), &it.create));
+    let mut tried = BTreeSet::new();
+    for (label, create) in databases.chain(tables) {
+        for name in collation_names(create).into_iter().filter(|it| tried.insert(it.clone())) {
+            let probe = server.run(&format!("DO '' COLLATE {}", quote_identifier(&name))).await;
+            if probe.is_err_and(|it| it.server_number() == Some(ER_UNKNOWN_COLLATION)) {
+                let message = format!(
+                    "nothing was changed: {label} has the collation {name}, which these servers lack"
+                );
+                return Err(OperationError::precondition("collation", message)
+                    .hint("restore on the server version that the backup is from; an import from there replaces it"));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns a note for each restored table whose full-text indexes have other stopwords than before.

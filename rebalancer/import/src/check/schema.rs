@@ -3,6 +3,7 @@
 use super::{
     Checked, CheckedTable, Options, Report,
     Severity::{Obstacle, Warning},
+    other_family,
 };
 use crate::{
     built_in_functions::{MissingFunctions, changed_meaning},
@@ -63,6 +64,7 @@ pub(super) async fn check(
         let message = format!("The cutover would stop: {problem}.");
         report.add(Warning, "database", message, format!("Before it, {remedy}."));
     }
+    other_family::check_sessions(dialect, report);
     for database in &settings.databases {
         check_database(source, database, &mut catalog, report).await?;
     }
@@ -108,6 +110,7 @@ pub(super) async fn check(
         if let Some(change) = dialect.changed_defaults.in_table(&table.create) {
             report_collation(&format!("table {name}"), &change, dialect, report);
         }
+        other_family::check_table(cluster, (&name, &table.create), dialect, report).await?;
         let declared = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before);
         if let Err(reason) = &declared {
             let message = format!("{name} cannot be imported: {reason}.");
@@ -471,6 +474,7 @@ async fn check_objects(
                 );
             }
             report_second_codes(&object, report);
+            other_family::check_object(&object, dialect, report);
             if let Some(reason) = changed_meaning(source, cluster, &object).await? {
                 let message = format!("Calls of {name} would run another function: {reason}.");
                 report.add(Obstacle, "object", message, "Rename the stored function.");

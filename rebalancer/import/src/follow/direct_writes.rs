@@ -7,7 +7,7 @@
 use super::statement::{self, Effect};
 use crate::{
     error::{ImportError, Result},
-    job::{Job, LISTED_MAX, Name, ObjectKind, Position, Request},
+    job::{Job, LISTED_MAX, Name, ObjectKind, Position},
     link::Link,
     objects,
     server::Server,
@@ -224,9 +224,7 @@ impl Link {
         let is_written =
             |name: &&Name| written.iter().any(|it| it.as_ref().is_none_or(|it| it == *name));
         let Some(table) = tables.iter().find(is_written) else { return Ok(()) };
-        if let Some((_, Request::Verify { repair: true } | Request::Rollback { force: true })) =
-            tracker.pending()
-        {
+        if tracker.accepts_loss() {
             return Ok(());
         }
         Err(ImportError::DirectWrites(table.to_string()))

@@ -10,6 +10,7 @@ use crate::{
     tracker::Tracker,
     writer,
 };
+use shardline_binlog::Family;
 use shardline_model::{import::Side, schema::SchemaObject};
 use shardline_replicate::{key::Key, verify::has_same_foreign_keys};
 use shardline_syntax::ddl::ShownTable;
@@ -116,7 +117,11 @@ impl Link {
         // The old copies stay whole for as long as a new one is impossible.
         let mut definitions = BTreeMap::new();
         for name in tables {
-            definitions.insert(name, self.committed_definition(name, tracker).await?);
+            let definition = self.committed_definition(name, tracker).await?;
+            if let Some(create) = definition.as_ref().filter(|_| self.has_other_version()) {
+                self.protect_definition(name, create, tracker).await?;
+            }
+            definitions.insert(name, definition);
         }
         self.follower.changed.extend(tables.iter().cloned());
         tracker.job.checkpoint.has_stale_list = true;
@@ -140,6 +145,35 @@ impl Link {
             }
         }
         Ok(Defined::Tables(present))
+    }
+
+    /// Fails if the target cannot have a table again, or if the old server's would lose what the cluster's
+    /// lacks and the operator has not accepted that.
+    async fn protect_definition(
+        &mut self,
+        name: &Name,
+        create: &str,
+        tracker: &Tracker,
+    ) -> Result<()> {
+        if let Some(reason) = self.target.rejection_of(create, &self.dialect).await? {
+            return Err(ImportError::Blocked(format!(
+                "{name} must be copied again, but {reason}; change the table"
+            )));
+        }
+        let has_mariadb_shards =
+            self.target.side == Side::Source && self.origin.family() == Family::Mariadb;
+        if !has_mariadb_shards || self.target.family() == Family::Mariadb || tracker.accepts_loss()
+        {
+            return Ok(());
+        }
+        let own = self.target.create_table(name).await?.unwrap_or_default();
+        match ShownTable::parse(&own).lost_on_mariadb().into_iter().next() {
+            Some(lost) => Err(ImportError::Blocked(format!(
+                "{name} must be copied to the old server again, where it would lose {lost}; the old server \
+                 no longer follows the cluster until you accept that with `shardline import verify --repair`"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Reads a definition that no undo will change. The cluster shows one shard's, which may be ahead of the

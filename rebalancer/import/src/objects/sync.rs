@@ -122,7 +122,7 @@ impl Pair<'_> {
     ) -> Result<Result<Option<Replacement>, String>> {
         let Self { origin, target, dialect } = self;
         let Some(mut object) = origin.listed_object(kind, name).await? else { return Ok(Ok(None)) };
-        if let Some(reason) = dialect.changed_collation(&object.definition) {
+        if let Some(reason) = dialect.changed_program(&object.definition) {
             return Ok(Err(reason));
         }
         if let Some(reason) = changed_meaning(origin, target, &object).await? {

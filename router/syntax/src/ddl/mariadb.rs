@@ -18,6 +18,27 @@ impl ShownTable<'_> {
         marks.into_iter().filter(|(mark, _)| self.text.contains(mark)).map(|it| it.1).collect()
     }
 
+    /// The text with `JSON` for the columns that MariaDB prints as checked `LONGTEXT`, unless MySQL's type
+    /// could not have their default or their index.
+    pub fn with_json_types(&self) -> String {
+        const TEXT: &str = " longtext CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+        let (mut text, keys) = (self.text.to_owned(), self.keys());
+        for column in self.columns() {
+            let check = format!(" CHECK (json_valid(`{}`))", column.name.replace('`', "``"));
+            let Some(line) = self.column_line(&column.name) else { continue };
+            let is_indexed = keys.iter().flat_map(|it| &it.parts).any(|it| it.0 == column.name);
+            let has_default = column.default_value().is_some_and(|it| &self.text[it] != "NULL");
+            if let Some(unchecked) = line.strip_suffix(&check)
+                && unchecked.contains(TEXT)
+                && !is_indexed
+                && !has_default
+            {
+                text = text.replacen(line, &unchecked.replacen(TEXT, " json", 1), 1);
+            }
+        }
+        text
+    }
+
     /// The text for a utf8mb4 session on MariaDB. It has no CHECK that is not enforced.
     pub fn for_mariadb(&self) -> String {
         let text = if self.text.contains(NOT_ENFORCED) {

@@ -1,0 +1,131 @@
+//! Keeps the behaviour of definitions that are copied between MariaDB and MySQL, or says why it would
+//! change. No I/O.
+
+use crate::{default_collations::tokens, object::DefinitionEntry};
+use shardline_binlog::Family;
+use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
+
+/// MySQL rounds fractional seconds, and MariaDB truncates them. Each has a mode that does the other.
+const ROUNDS_ON_MARIADB: &str = "TIME_ROUND_FRACTIONAL";
+const TRUNCATES_ON_MYSQL: &str = "TIME_TRUNCATE_FRACTIONAL";
+/// The modes that change results, and that MySQL lacks.
+const MARIADB_MODES: [&str; 2] = ["EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
+
+/// Adapts a stored program of the other family to `target`.
+pub fn adapt_program(program: &mut DefinitionEntry, target: Family) {
+    if target == Family::Mariadb {
+        disarm_mariadb_comments(program);
+    }
+    let has_mode = !matches!(&*program.kind, "VIEW" | "SEQUENCE");
+    let Some(settings) = program.settings.as_mut().filter(|_| has_mode) else { return };
+    let (foreign, own) = match target {
+        Family::Mariadb => (TRUNCATES_ON_MYSQL, ROUNDS_ON_MARIADB),
+        Family::Mysql => (ROUNDS_ON_MARIADB, TRUNCATES_ON_MYSQL),
+    };
+    let mut modes = Vec::from_iter(settings.sql_mode.split(',').filter(|it| !it.is_empty()));
+    match modes.iter().position(|it| *it == foreign) {
+        Some(at) => drop(modes.remove(at)),
+        None => modes.push(own),
+    }
+    settings.sql_mode = modes.join(",");
+}
+
+/// MariaDB would execute the `/*M! */` comments of a program of MySQL.
+fn disarm_mariadb_comments(program: &mut DefinitionEntry) {
+    let sql_mode = program.settings.as_ref().map_or("", |it| &it.sql_mode);
+    let mysql = SqlMode { utf8: true, utf8_names: true, ..SqlMode::of_server("8.4.0") };
+    let mode = mysql.changed_to(sql_mode).unwrap_or(mysql);
+    program.edit(|text| {
+        let comments = Lexer::tokenize(text.as_bytes(), mode).map(|it| it.comments);
+        let mut disarmed = text.to_owned();
+        for start in comments.iter().flatten().rev().map(|it| it.span.range().start) {
+            if text[start..].starts_with("/*M!") {
+                disarmed.insert(start + 2, ' ');
+            }
+        }
+        disarmed
+    });
+}
+
+/// Says why a definition of the other family would compute something else on `target`.
+pub fn changed_behavior(create: &str, sql_mode: &str, target: Family) -> Option<String> {
+    let lost = sql_mode.split(',').find(|it| target == Family::Mysql && MARIADB_MODES.contains(it));
+    if let Some(mode) = lost {
+        return Some(format!("it has the SQL mode {mode}, which MySQL lacks"));
+    }
+    let tokens = tokens(create.as_bytes(), sql_mode)?;
+    let mut calls = (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "REGEXP_REPLACE"));
+    calls.any(|at| has_back_reference(&tokens, at + 1)).then(|| {
+        r"its REGEXP_REPLACE has a back reference, which is \1 on MariaDB and $1 on MySQL"
+            .to_owned()
+    })
+}
+
+/// Whether a string in the third of the arguments that begin at `open` has `$` or `\` before a digit.
+fn has_back_reference(tokens: &Tokens<'_>, open: usize) -> bool {
+    let (mut depth, mut commas) = (0, 0);
+    for at in open..tokens.len() {
+        match tokens[at].kind {
+            TokenKind::LeftParen => depth += 1,
+            TokenKind::RightParen => depth -= 1,
+            TokenKind::Comma if depth == 1 => commas += 1,
+            TokenKind::String if commas == 2 => {
+                let value = unquote(tokens.text(at), tokens.mode);
+                if value.windows(2).any(|it| matches!(it, [b'$' | b'\\', b'0'..=b'9'])) {
+                    return true;
+                }
+            }
+            _ => {}
+        }
+        if depth == 0 {
+            break;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::ObjectSettings;
+
+    fn function(create: &[u8], sql_mode: &str) -> DefinitionEntry {
+        let settings = Some(ObjectSettings { sql_mode: sql_mode.into(), ..Default::default() });
+        let mut function =
+            DefinitionEntry { kind: "FUNCTION".into(), settings, ..Default::default() };
+        function.set_statement(create);
+        function
+    }
+
+    #[test]
+    fn only_mariadb_comments_are_disarmed() {
+        let mut program =
+            function(b"RETURN '/*M! a */\xff' /*M! +5 */ /*M!100100 +1 */ /* M */", "");
+        adapt_program(&mut program, Family::Mariadb);
+        assert_eq!(
+            program.statement(),
+            b"RETURN '/*M! a */\xff' /* M! +5 */ /* M!100100 +1 */ /* M */"
+        );
+    }
+
+    #[test]
+    fn the_treatment_of_fractional_seconds_survives_both_directions() {
+        for (mysql, mariadb) in
+            [("", ROUNDS_ON_MARIADB), ("ANSI_QUOTES,TIME_TRUNCATE_FRACTIONAL", "ANSI_QUOTES")]
+        {
+            let mut program = function(b"RETURN 1", mysql);
+            adapt_program(&mut program, Family::Mariadb);
+            assert_eq!(program, function(b"RETURN 1", mariadb));
+            adapt_program(&mut program, Family::Mysql);
+            assert_eq!(program, function(b"RETURN 1", mysql));
+        }
+    }
+
+    #[test]
+    fn only_a_replacement_with_a_back_reference_changes() {
+        let changes = |sql: &str| changed_behavior(sql, "", Family::Mariadb).is_some();
+        assert!(changes("REGEXP_REPLACE(LEFT(a, 2), '(.)', CONCAT('$1', '-'))"));
+        assert!(changes(r"regexp_replace(a, '(.)', '\\1')"));
+        assert!(!changes(r"CONCAT(REGEXP_REPLACE(a, '(.)\\1', '$'), '$1')"));
+    }
+}

@@ -1,0 +1,74 @@
+//! Checks what changes if the source and the shards are of different server families.
+
+use super::{
+    Report,
+    Severity::{Obstacle, Warning},
+};
+use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
+use shardline_binlog::Family;
+
+const REMEDY: &str = "Change it, or use shards of the source's server family.";
+
+/// Warns of what the application's own statements will notice.
+pub(super) fn check_sessions(dialect: &Dialect, report: &mut Report) {
+    if dialect.keeps_collations {
+        return;
+    }
+    let (behavior, mode) = match dialect.family {
+        Family::Mariadb => ("truncate", "TIME_ROUND_FRACTIONAL"),
+        Family::Mysql => ("round", "TIME_TRUNCATE_FRACTIONAL"),
+    };
+    let message = format!(
+        "Unlike the source's default, the shards {behavior} the fractional seconds that a column cannot store."
+    );
+    report.add(
+        Warning,
+        "settings",
+        message,
+        format!("Add {mode} to the shards' sql_mode. Stored programs get it by themselves."),
+    );
+    let message = "The server families differ in some functions, such as those for regular expressions and JSON. \
+                   Only MySQL's spatial functions follow the axis order of an SRID.";
+    report.add(
+        Warning,
+        "settings",
+        message,
+        "Test the application, and the views and programs that use them.",
+    );
+    if dialect.family == Family::Mysql {
+        let message = "Statements cannot pass through from sessions with the collation utf8mb4_0900_ai_ci, which MariaDB may lack.";
+        report.add(
+            Warning,
+            "character_set",
+            message,
+            "Connect with utf8mb4_general_ci until the cutover.",
+        );
+    }
+}
+
+pub(super) async fn check_table(
+    cluster: &mut Server,
+    (name, create): (&Name, &str),
+    dialect: &Dialect,
+    report: &mut Report,
+) -> Result<()> {
+    if dialect.keeps_collations {
+        return Ok(());
+    }
+    let rejection = cluster.rejection_of(create, dialect).await?;
+    if let Some(reason) = dialect.changed_by_family(create, "").or(rejection) {
+        report.add(Obstacle, "table", format!("{name} cannot be imported: {reason}."), REMEDY);
+    }
+    Ok(())
+}
+
+pub(super) fn check_object(object: &Object, dialect: &Dialect, report: &mut Report) {
+    if let Some(reason) = dialect.changed_by_family(&object.definition.create, object.sql_mode()) {
+        let message = format!(
+            "The {} {} would behave differently: {reason}.",
+            object.kind.word(),
+            object.name
+        );
+        report.add(Obstacle, "object", message, REMEDY);
+    }
+}
