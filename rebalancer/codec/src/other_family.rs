@@ -4,18 +4,33 @@
 use crate::{default_collations::tokens, object::DefinitionEntry};
 use shardline_binlog::Family;
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
+use shardline_syntax::ddl::ShownTable;
 
 /// MySQL rounds fractional seconds, and MariaDB truncates them. Each has a mode that does the other.
 const ROUNDS_ON_MARIADB: &str = "TIME_ROUND_FRACTIONAL";
 const TRUNCATES_ON_MYSQL: &str = "TIME_TRUNCATE_FRACTIONAL";
 /// The modes that change results, and that MySQL lacks.
-const MARIADB_MODES: [&str; 2] = ["EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
+const MARIADB_MODES: [&str; 5] =
+    ["EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT", "ORACLE", "MSSQL", "MAXDB"];
+/// MariaDB's modes that only affect `SHOW CREATE`, or stand for others that it lists too. MySQL's `ANSI`
+/// would add `ONLY_FULL_GROUP_BY`.
+const DISPENSABLE_MODES: [&str; 8] = [
+    "NO_KEY_OPTIONS",
+    "NO_TABLE_OPTIONS",
+    "NO_FIELD_OPTIONS",
+    "MYSQL323",
+    "MYSQL40",
+    "POSTGRESQL",
+    "DB2",
+    "ANSI",
+];
 
 /// Adapts a stored program of the other family to `target`.
 pub fn adapt_program(program: &mut DefinitionEntry, target: Family) {
     if target == Family::Mariadb {
         disarm_mariadb_comments(program);
     }
+    let has_groups = program.create.to_uppercase().contains("GROUP");
     let has_mode = !matches!(&*program.kind, "VIEW" | "SEQUENCE");
     let Some(settings) = program.settings.as_mut().filter(|_| has_mode) else { return };
     let (foreign, own) = match target {
@@ -26,6 +41,11 @@ pub fn adapt_program(program: &mut DefinitionEntry, target: Family) {
     match modes.iter().position(|it| *it == foreign) {
         Some(at) => drop(modes.remove(at)),
         None => modes.push(own),
+    }
+    match target {
+        // MariaDB would reject the columns that depend functionally on the groups.
+        Family::Mariadb => modes.retain(|it| !(has_groups && *it == "ONLY_FULL_GROUP_BY")),
+        Family::Mysql => modes.retain(|it| !DISPENSABLE_MODES.contains(it)),
     }
     settings.sql_mode = modes.join(",");
 }
@@ -59,6 +79,15 @@ pub fn changed_behavior(create: &str, sql_mode: &str, target: Family) -> Option<
         r"its REGEXP_REPLACE has a back reference, which is \1 on MariaDB and $1 on MySQL"
             .to_owned()
     })
+}
+
+/// Names what a table of the other family loses on `target`.
+pub fn lost_properties(create: &str, target: Family) -> Vec<&'static str> {
+    let table = ShownTable::parse(create);
+    match target {
+        Family::Mariadb => table.lost_on_mariadb(),
+        Family::Mysql => table.lost_on_mysql(),
+    }
 }
 
 /// Whether a string in the third of the arguments that begin at `open` has `$` or `\` before a digit.
@@ -119,6 +148,17 @@ mod tests {
             adapt_program(&mut program, Family::Mysql);
             assert_eq!(program, function(b"RETURN 1", mysql));
         }
+    }
+
+    #[test]
+    fn a_program_accepts_the_same_groups_in_both_families() {
+        let query = b"RETURN (SELECT name FROM t GROUP BY id)";
+        let mut program = function(query, "ONLY_FULL_GROUP_BY,TIME_TRUNCATE_FRACTIONAL");
+        adapt_program(&mut program, Family::Mariadb);
+        assert_eq!(program, function(query, ""));
+        let mut program = function(query, "ANSI_QUOTES,ANSI,TIME_ROUND_FRACTIONAL");
+        adapt_program(&mut program, Family::Mysql);
+        assert_eq!(program, function(query, "ANSI_QUOTES"));
     }
 
     #[test]

@@ -50,6 +50,7 @@ mod slow {
             "CREATE DATABASE d COLLATE utf8mb4_general_ci",
             "CREATE FUNCTION d.f() RETURNS INT DETERMINISTIC BEGIN RETURN 100 /*M! +5 */; END",
             "CREATE FUNCTION d.g() RETURNS TIME DETERMINISTIC RETURN '10:00:00.9'",
+            "CREATE TABLE d.place (id INT PRIMARY KEY, g POINT SRID 4326)",
             "CREATE DATABASE e COLLATE utf8mb4_0900_as_cs",
         ];
         sql::run(&mut source.connect().await?, &setup).await?;
@@ -65,11 +66,32 @@ mod slow {
         let backup =
             json(&source, &["backup", "create", "--database", "d", "--to", &place]).await?;
         let id = backup["id"].as_str().context("no id")?;
-        ends_with(&target, 0, &["restore", "start", id, "--from", &place, "--yes"]).await?;
+        let restored = json(&target, &["restore", "start", id, "--from", &place, "--yes"]).await?;
+        ensure!(restored["notes"].to_string().contains("TABLE d.place loses"), "{restored}");
         assert_eq!(
             sql::rows(&mut target.connect().await?, "SELECT d.f(), d.g()").await?,
             [["100", "10:00:01"]]
         );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_on_mysql_keeps_the_collation_of_a_parameter() -> Result<()> {
+        let mysqld = mysql_programs()?.server.display().to_string();
+        let cluster =
+            UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
+        let setup = [
+            "CREATE DATABASE d",
+            "SET default_collation_for_utf8mb4 = utf8mb4_general_ci",
+            "CREATE FUNCTION d.f(x VARCHAR(9) CHARSET utf8mb4) RETURNS TEXT DETERMINISTIC RETURN COLLATION(x)",
+        ];
+        sql::run(&mut cluster.connect().await?, &setup).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        ends_with(&cluster, 0, &["restore", "start", backup["id"].as_str().context("no id")?])
+            .await?;
+        assert_eq!(sql::value(&mut client, "SELECT d.f('a')").await?, "utf8mb4_general_ci");
         Ok(())
     }
 

@@ -276,10 +276,14 @@ async fn a_table_that_is_copied_back_to_mysql_keeps_what_mariadb_lacks() -> Resu
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
 
-    sql::run(&mut client, &["ALTER TABLE shop.t MODIFY u BIGINT"]).await?;
-    import.ends_with(0, "verify 1").await?;
-    let shown = sql::rows(&mut old, "SHOW CREATE TABLE shop.t").await?.concat().concat();
-    ensure!(shown.contains("`j` json") && shown.contains("`u` bigint"), "{shown}");
+    for change in ["MODIFY u BIGINT", "CONVERT TO CHARACTER SET utf8mb4 COLLATE utf8mb4_unicode_ci"]
+    {
+        sql::run(&mut client, &[format!("ALTER TABLE shop.t {change}")]).await?;
+        let status = import.ends_with(0, "verify 1").await?;
+        ensure!(status.contains("shop.t was created again"), "{status}");
+        let shown = sql::rows(&mut old, "SHOW CREATE TABLE shop.t").await?.concat().concat();
+        ensure!(shown.contains("`j` json") && shown.contains("`u` bigint"), "{shown}");
+    }
 
     sql::run(&mut client, &["ALTER TABLE shop.place ADD at DATETIME DEFAULT NOW()"]).await?;
     let refusal = import.ends_with(1, "rollback 1 --yes").await?;
@@ -296,7 +300,7 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
         tokio::try_join!(Source::start("shop"), UpCluster::start(&arguments, None))?;
     let setup = [
         "CREATE DATABASE shop",
-        "CREATE TABLE shop.plain (id INT PRIMARY KEY, j JSON, n TEXT)",
+        "CREATE TABLE shop.plain (id INT PRIMARY KEY, j JSON, n TEXT COMPRESSED)",
         "CREATE TABLE shop.typed (id INT PRIMARY KEY, u UUID)",
         "SET sql_mode = SIMULTANEOUS_ASSIGNMENT",
         "CREATE PROCEDURE shop.p() DO 1",
@@ -305,6 +309,8 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     let check = format!("check {}", source.arguments("shop"));
     let (code, report, _) = ImportCommand::of(&cluster).output(&check).await?;
     ensure!(code != Some(0) && !report.contains("shop.plain cannot"), "{report}");
+    ensure!(report.contains("On MySQL, shop.plain would lose the JSON type"), "{report}");
+    ensure!(report.contains("On MySQL, shop.plain would lose the compression"), "{report}");
     ensure!(report.contains("shop.typed cannot be imported"), "{report}");
     ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())

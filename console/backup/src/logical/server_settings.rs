@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
      with that version's character_set_collations";
-const FUNCTION_REMEDY: &str = "restore on the server version that the backup is from";
+const VERSION_REMEDY: &str = "restore on the server version that the backup is from";
 
 /// Format 1 of those settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,9 +132,9 @@ pub struct ChangedObjects {
     collations: Vec<String>,
     /// A note for each function whose name is built in on only one side.
     functions: Vec<String>,
-    /// A note for each that the other server family would evaluate differently.
+    /// A note for each that these servers would reject, or evaluate differently.
     behaviors: Vec<String>,
-    /// A note for each other setting that affects results.
+    /// A note for each other setting that affects results, and each property that a table loses.
     settings: Vec<String>,
     /// Between the families, no setting keeps the collations.
     is_same_family: bool,
@@ -154,9 +154,10 @@ impl ChangedObjects {
         let own = result_settings(&mut server).await?;
         let is_mariadb = server.is_mariadb().await?;
         let is_same_family = is_mariadb == manifest.is_mariadb;
-        let known = refuse_unknown_collations(&mut server, manifest).await;
+        let unknown = unknown_collations(&mut server, manifest).await;
         server.close().await;
-        known?;
+        let unknown = unknown?;
+        refuse_unknown_collations(manifest, &unknown)?;
 
         let tables = manifest.tables.iter().filter_map(|table| {
             Some((format!("TABLE {}", table.full_name()), changed.in_table(&table.create)?))
@@ -189,11 +190,12 @@ impl ChangedObjects {
                  {name} '{old}', and these have '{new}'"
             )
         });
-        let (functions, settings) = (functions.collect(), settings.collect());
-        let behaviors = manifest
-            .other_family(is_mariadb)
-            .map(|it| changed_behaviors(manifest, it))
-            .unwrap_or_default();
+        let (functions, mut settings) = (functions.collect(), Vec::from_iter(settings));
+        let mut behaviors = programs_with_collations(manifest, &unknown);
+        if let Some(family) = manifest.other_family(is_mariadb) {
+            behaviors.extend(changed_behaviors(manifest, family));
+            settings.extend(lost_properties(manifest, family));
+        }
         Ok(Self { collations, functions, behaviors, settings, is_same_family, is_certain })
     }
 
@@ -205,9 +207,9 @@ impl ChangedObjects {
         let (code, notes, remedy) = if self.is_same_family && !self.collations.is_empty() {
             ("collation", &self.collations, COLLATION_REMEDY)
         } else if self.is_certain && !self.functions.is_empty() {
-            ("function", &self.functions, FUNCTION_REMEDY)
+            ("function", &self.functions, VERSION_REMEDY)
         } else if !self.behaviors.is_empty() {
-            ("behavior", &self.behaviors, "restore on the server family that the backup is from")
+            ("behavior", &self.behaviors, VERSION_REMEDY)
         } else {
             return Ok(());
         };
@@ -239,29 +241,63 @@ fn changed_behaviors(manifest: &Manifest, family: Family) -> Vec<String> {
     notes.collect()
 }
 
-/// Fails if a table or a database names a collation that the server lacks.
-async fn refuse_unknown_collations(
-    server: &mut Session,
-    manifest: &Manifest,
-) -> Result<(), OperationError> {
-    const ER_UNKNOWN_COLLATION: u16 = 1273;
+fn lost_properties(manifest: &Manifest, family: Family) -> impl Iterator<Item = String> {
+    manifest.tables.iter().flat_map(move |table| {
+        let lost = other_family::lost_properties(&table.create, family).into_iter();
+        lost.map(|it| format!("on these servers, TABLE {} loses {it}", table.full_name()))
+    })
+}
+
+/// Returns each database and table with the collations that it names.
+fn named_collations(manifest: &Manifest) -> impl Iterator<Item = (String, Vec<String>)> {
     let databases =
         manifest.databases.iter().map(|it| (format!("database {}", it.name), &it.create));
     let tables = manifest.tables.iter().map(|it| (format!("table {}", it.full_name()), &it.create));
-    let mut tried = BTreeSet::new();
-    for (label, create) in databases.chain(tables) {
-        for name in collation_names(create).into_iter().filter(|it| tried.insert(it.clone())) {
-            let probe = server.run(&format!("DO '' COLLATE {}", quote_identifier(&name))).await;
-            if probe.is_err_and(|it| it.server_number() == Some(ER_UNKNOWN_COLLATION)) {
-                let message = format!(
-                    "nothing was changed: {label} has the collation {name}, which these servers lack"
-                );
-                return Err(OperationError::precondition("collation", message)
-                    .hint("restore on the server version that the backup is from; an import from there replaces it"));
-            }
+    databases.chain(tables).map(|(label, create)| (label, collation_names(create)))
+}
+
+/// Returns the collations of the backup's objects that the server lacks.
+async fn unknown_collations(
+    server: &mut Session,
+    manifest: &Manifest,
+) -> Result<BTreeSet<String>, OperationError> {
+    const ER_UNKNOWN_COLLATION: u16 = 1273;
+    let settings = manifest.definitions.iter().filter_map(|it| it.settings.as_ref());
+    let mut names = BTreeSet::from_iter(named_collations(manifest).flat_map(|(_, names)| names));
+    names.extend(settings.map(|it| it.collation.clone()).filter(|it| !it.is_empty()));
+
+    let mut unknown = BTreeSet::new();
+    for name in names {
+        let probe = server.run(&format!("DO '' COLLATE {}", quote_identifier(&name))).await;
+        if probe.is_err_and(|it| it.server_number() == Some(ER_UNKNOWN_COLLATION)) {
+            unknown.insert(name);
+        }
+    }
+    Ok(unknown)
+}
+
+fn refuse_unknown_collations(
+    manifest: &Manifest,
+    unknown: &BTreeSet<String>,
+) -> Result<(), OperationError> {
+    for (label, names) in named_collations(manifest) {
+        if let Some(name) = names.iter().find(|it| unknown.contains(*it)) {
+            let message = format!(
+                "nothing was changed: {label} has the collation {name}, which these servers lack"
+            );
+            return Err(OperationError::precondition("collation", message).hint(VERSION_REMEDY));
         }
     }
     Ok(())
+}
+
+/// Returns a note for each view or stored program whose session had one of these collations.
+fn programs_with_collations(manifest: &Manifest, unknown: &BTreeSet<String>) -> Vec<String> {
+    let notes = manifest.definitions.iter().filter_map(|it| {
+        let name = unknown.get(&it.settings.as_ref()?.collation)?;
+        Some(format!("{} has the collation {name}, which these servers lack", it.label()))
+    });
+    notes.collect()
 }
 
 /// Returns a note for each restored table whose full-text indexes have other stopwords than before.

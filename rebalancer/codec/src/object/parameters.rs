@@ -1,5 +1,6 @@
 //! MySQL gives a routine's parameters the collation of the default database of the session that creates
-//! it, even if the routine is in another. `SHOW CREATE` does not tell.
+//! it, even if the routine is in another. One that names utf8mb4 gets that session's
+//! `default_collation_for_utf8mb4`. `SHOW CREATE` does not tell.
 
 use super::DefinitionEntry;
 use crate::query::{Query, text};
@@ -20,7 +21,8 @@ const TYPES: [&str; 10] = [
     "SET",
 ];
 
-/// Adds a collation to each parameter that would get another one from its routine's database.
+/// Adds a collation to each parameter that would get another one from its routine's database, or from
+/// the server's default.
 pub(super) async fn declare_collations<Q: Query>(
     server: &mut Q,
     routine: &mut DefinitionEntry,
@@ -32,26 +34,42 @@ pub(super) async fn declare_collations<Q: Query>(
     let [database, name] =
         [&routine.database, &routine.name].map(|it| literal::text("utf8mb4", it.as_bytes()));
     let sql = format!(
-        "SELECT ordinal_position, character_set_name, collation_name FROM information_schema.parameters \
+        "SELECT ordinal_position, character_set_name, collation_name, \
+         COLLATION(CONVERT(_latin1'' USING utf8mb4)) FROM information_schema.parameters \
          WHERE specific_schema = {database} AND specific_name = {name} AND routine_type = '{}' \
          AND VERSION() NOT LIKE '%MariaDB%' AND collation_name IS NOT NULL ORDER BY 1 DESC",
         routine.kind
     );
     let mut create = routine.statement();
     for row in server.query(sql.as_bytes()).await? {
-        let [position, charset, collation] = [0, 1, 2].map(|at| text(&row, at));
-        let end = ends.iter().find(|(number, _)| number.to_string() == position);
-        if let Some((_, end)) = end.filter(|_| collation != settings.database_collation) {
-            let clause = format!(" CHARACTER SET {charset} COLLATE {collation}");
-            create.splice(*end..*end, clause.bytes());
+        let [position, charset, collation, utf8mb4] = [0, 1, 2, 3].map(|at| text(&row, at));
+        let Some(&Parameter { end, names_utf8mb4, .. }) =
+            ends.iter().find(|it| it.position.to_string() == position)
+        else {
+            continue;
+        };
+        if names_utf8mb4 && collation != utf8mb4 {
+            create.splice(end..end, format!(" COLLATE {collation}").bytes());
+        } else if !names_utf8mb4 && collation != settings.database_collation {
+            create
+                .splice(end..end, format!(" CHARACTER SET {charset} COLLATE {collation}").bytes());
         }
     }
     routine.set_statement(&create);
     Ok(())
 }
 
-/// Returns the position, from 1, and the last byte of each string parameter without attributes.
-fn uncollated(routine: &DefinitionEntry) -> Vec<(usize, usize)> {
+/// A string parameter that has no attribute, or only the character set utf8mb4.
+#[derive(Debug, PartialEq, Eq)]
+struct Parameter {
+    /// Its position, from 1.
+    position: usize,
+    /// The byte after it.
+    end: usize,
+    names_utf8mb4: bool,
+}
+
+fn uncollated(routine: &DefinitionEntry) -> Vec<Parameter> {
     let sql_mode = routine.settings.as_ref().map_or("", |it| &it.sql_mode);
     let (create, mode) = (routine.statement(), SqlMode::default().changed_to(sql_mode));
     let tokens = Lexer::leading_tokens(&create, mode.unwrap_or_default(), usize::MAX);
@@ -66,11 +84,21 @@ fn uncollated(routine: &DefinitionEntry) -> Vec<(usize, usize)> {
             let is_any = |at: &usize, all: &[&str]| all.iter().any(|it| tokens.is_keyword(*at, it));
             let has_mode = words.first().is_some_and(|at| is_any(at, &["IN", "OUT", "INOUT"]));
             let declared = words.get(1 + usize::from(has_mode)..).unwrap_or_default();
+            let names_utf8mb4 = declared.last().is_some_and(|at| is_any(at, &["UTF8MB4"]));
+            let is_allowed = |at: &usize| {
+                is_any(at, &["VARYING", "VARCHAR"])
+                    || (names_utf8mb4
+                        && is_any(at, &["CHARSET", "CHARACTER", "CHAR", "SET", "UTF8MB4"]))
+            };
             if let [first, rest @ ..] = declared
                 && is_any(first, &TYPES)
-                && rest.iter().all(|at| is_any(at, &["VARYING", "VARCHAR"]))
+                && rest.iter().all(is_allowed)
             {
-                found.push((position, tokens[at - 1].span.range().end));
+                found.push(Parameter {
+                    position,
+                    end: tokens[at - 1].span.range().end,
+                    names_utf8mb4,
+                });
             }
             words.clear();
             position += 1;
@@ -90,12 +118,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_string_parameters_without_attributes_are_found() {
+    fn only_string_parameters_with_an_inherited_collation_are_found() {
         let create = "CREATE PROCEDURE `p`(a INT, OUT text ENUM('a', ')') /* x */, c TEXT CHARSET \
-                      latin1, d CHAR(1) BINARY, e TEXT) SELECT f(x, y TEXT)";
+                      latin1, d CHAR(1) BINARY, e TEXT, f TEXT CHARSET utf8mb4) SELECT f(x, y TEXT)";
         let (kind, create) = ("PROCEDURE".to_owned(), create.to_owned());
         let routine = DefinitionEntry { kind, create: create.clone(), ..Default::default() };
         let end = |part: &str| create.find(part).unwrap() + part.len();
-        assert_eq!(uncollated(&routine), [(2, end("')')")), (5, end("e TEXT"))]);
+        let found = Vec::from_iter(
+            uncollated(&routine).iter().map(|it| (it.position, it.end, it.names_utf8mb4)),
+        );
+        assert_eq!(
+            found,
+            [(2, end("')')"), false), (5, end("e TEXT"), false), (6, end("utf8mb4"), true)]
+        );
     }
 }

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
 use shardline_binlog::Family;
+use shardline_codec::other_family::lost_properties;
 
 const REMEDY: &str = "Change it, or use shards of the source's server family.";
 
@@ -35,15 +36,14 @@ pub(super) fn check_sessions(dialect: &Dialect, report: &mut Report) {
         message,
         "Test the application, and the views and programs that use them.",
     );
-    if dialect.family == Family::Mysql {
-        let message = "Statements cannot pass through from sessions with the collation utf8mb4_0900_ai_ci, which MariaDB may lack.";
-        report.add(
-            Warning,
-            "character_set",
-            message,
-            "Connect with utf8mb4_general_ci until the cutover.",
-        );
-    }
+    let message = "Statements cannot pass through from a session whose collation the source lacks, such as \
+                   the default of MySQL or MariaDB 11.";
+    report.add(
+        Warning,
+        "character_set",
+        message,
+        "Connect with utf8mb4_general_ci until the cutover.",
+    );
 }
 
 pub(super) async fn check_table(
@@ -54,6 +54,14 @@ pub(super) async fn check_table(
 ) -> Result<()> {
     if dialect.keeps_collations {
         return Ok(());
+    }
+    for lost in lost_properties(create, dialect.family) {
+        let (shards, source) = match dialect.family {
+            Family::Mariadb => ("MariaDB", "MySQL"),
+            Family::Mysql => ("MySQL", "MariaDB"),
+        };
+        let message = format!("On {shards}, {name} would lose {lost}.");
+        report.add(Warning, "table", message, format!("Use {source} shards to keep that."));
     }
     let rejection = cluster.rejection_of(create, dialect).await?;
     if let Some(reason) = dialect.changed_by_family(create, "").or(rejection) {

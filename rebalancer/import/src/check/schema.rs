@@ -269,12 +269,6 @@ fn check_table(table: &mut SourceTable, dialect: &Dialect, report: &mut Report) 
             format!("ALTER TABLE {} ENGINE=InnoDB", name.quoted()),
         );
     }
-    if dialect.family == shardline_binlog::Family::Mariadb {
-        for lost in ShownTable::parse(&table.create).lost_on_mariadb() {
-            let message = format!("On MariaDB, {name} would lose {lost}.");
-            report.add(Warning, "table", message, "Use MySQL shards to keep that.");
-        }
-    }
     for collation in table.definition.columns.iter_mut().filter_map(|it| it.collation.as_mut()) {
         match dialect.collation(collation).map(str::to_owned) {
             Some(own) if own == *collation => {}

@@ -10,7 +10,7 @@ use crate::{
     tracker::Tracker,
     writer,
 };
-use shardline_binlog::Family;
+use shardline_codec::other_family::lost_properties;
 use shardline_model::{import::Side, schema::SchemaObject};
 use shardline_replicate::{key::Key, verify::has_same_foreign_keys};
 use shardline_syntax::ddl::ShownTable;
@@ -153,27 +153,30 @@ impl Link {
         &mut self,
         name: &Name,
         create: &str,
-        tracker: &Tracker,
+        tracker: &mut Tracker,
     ) -> Result<()> {
         if let Some(reason) = self.target.rejection_of(create, &self.dialect).await? {
             return Err(ImportError::Blocked(format!(
                 "{name} must be copied again, but {reason}; change the table"
             )));
         }
-        let has_mariadb_shards =
-            self.target.side == Side::Source && self.origin.family() == Family::Mariadb;
-        if !has_mariadb_shards || self.target.family() == Family::Mariadb || tracker.accepts_loss()
-        {
+        if self.target.side == Side::Cluster || self.dialect.keeps_collations {
             return Ok(());
         }
-        let own = self.target.create_table(name).await?.unwrap_or_default();
-        match ShownTable::parse(&own).lost_on_mariadb().into_iter().next() {
-            Some(lost) => Err(ImportError::Blocked(format!(
+        let Some(own) = self.target.create_table(name).await? else { return Ok(()) };
+        if let Some(lost) = lost_properties(&own, self.origin.family()).first()
+            && !tracker.accepts_loss()
+        {
+            return Err(ImportError::Blocked(format!(
                 "{name} must be copied to the old server again, where it would lose {lost}; the old server \
                  no longer follows the cluster until you accept that with `shardline import verify --repair`"
-            ))),
-            None => Ok(()),
+            )));
         }
+        tracker.job.note(format!(
+            "The old server's {name} was created again from the cluster's definition, so it lacks what the \
+             shards' server family does not keep."
+        ));
+        Ok(())
     }
 
     /// Reads a definition that no undo will change. The cluster shows one shard's, which may be ahead of the

@@ -1,6 +1,6 @@
-//! Edits a definition that MySQL has printed, where MariaDB would give it another meaning.
+//! Edits a definition that MySQL or MariaDB has printed, where the other would give it another meaning.
 
-use super::{ElementKind, ShownTable, shown::with_tokens, splice};
+use super::{AttributeKind, ElementKind, ShownTable, shown::with_tokens, splice};
 use shardline_lexer::{SqlMode, TokenKind, literal::unquote};
 
 /// MariaDB skips comments for MySQL 5.7 and later.
@@ -18,22 +18,49 @@ impl ShownTable<'_> {
         marks.into_iter().filter(|(mark, _)| self.text.contains(mark)).map(|it| it.1).collect()
     }
 
+    /// Names what MySQL does not keep of a table from MariaDB.
+    pub fn lost_on_mysql(&self) -> Vec<&'static str> {
+        let marks = [
+            (
+                " CHECK (json_valid(`",
+                "the JSON type of a column, which JSON functions then take for a string",
+            ),
+            (" COMPRESSED*/", "the compression of a column"),
+        ];
+        let lines = Vec::from_iter(self.columns().filter_map(|it| self.column_line(&it.name)));
+        marks
+            .into_iter()
+            .filter(|(mark, _)| lines.iter().any(|it| it.contains(mark)))
+            .map(|it| it.1)
+            .collect()
+    }
+
     /// The text with `JSON` for the columns that MariaDB prints as checked `LONGTEXT`, unless MySQL's type
-    /// could not have their default or their index.
+    /// could not have their character set, their default or their index.
     pub fn with_json_types(&self) -> String {
-        const TEXT: &str = " longtext CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
         let (mut text, keys) = (self.text.to_owned(), self.keys());
-        for column in self.columns() {
-            let check = format!(" CHECK (json_valid(`{}`))", column.name.replace('`', "``"));
+        for column in self.columns().filter(|it| it.type_name == "longtext") {
+            let name = format!("`{}`", column.name.replace('`', "``"));
             let Some(line) = self.column_line(&column.name) else { continue };
+            let Some(unchecked) = line.strip_suffix(&format!(" CHECK (json_valid({name}))")) else {
+                continue;
+            };
+
+            let mut typed =
+                unchecked.replacen(&format!("{name} longtext"), &format!("{name} json"), 1);
+            let mut charset = self.option("CHARSET").map(|it| &it.value);
+            for attribute in &column.attributes {
+                match &attribute.kind {
+                    AttributeKind::Charset(own) => charset = Some(own),
+                    AttributeKind::Collate(_) => {}
+                    _ => continue,
+                }
+                typed = typed.replacen(&format!(" {}", &self.text[attribute.span.clone()]), "", 1);
+            }
             let is_indexed = keys.iter().flat_map(|it| &it.parts).any(|it| it.0 == column.name);
             let has_default = column.default_value().is_some_and(|it| &self.text[it] != "NULL");
-            if let Some(unchecked) = line.strip_suffix(&check)
-                && unchecked.contains(TEXT)
-                && !is_indexed
-                && !has_default
-            {
-                text = text.replacen(line, &unchecked.replacen(TEXT, " json", 1), 1);
+            if charset.is_some_and(|it| it == "utf8mb4") && !is_indexed && !has_default {
+                text = text.replacen(line, &typed, 1);
             }
         }
         text
