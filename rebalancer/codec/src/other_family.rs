@@ -6,15 +6,21 @@ use shardline_binlog::Family;
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens, literal::unquote};
 use shardline_syntax::ddl::ShownTable;
 
+/// What no copy can adapt or find.
+pub const DIFFERENCES: &str = "MariaDB and MySQL evaluate some statements differently, as with regular expressions, \
+     JSON, the axis order of an SRID, optimizer hints, the SQLSTATE of a CHECK, and NULL for a TIMESTAMP NOT NULL";
+
 /// MySQL rounds fractional seconds, and MariaDB truncates them. Each has a mode that does the other.
 const ROUNDS_ON_MARIADB: &str = "TIME_ROUND_FRACTIONAL";
 const TRUNCATES_ON_MYSQL: &str = "TIME_TRUNCATE_FRACTIONAL";
 /// The modes that change results, and that MySQL lacks.
 const MARIADB_MODES: [&str; 5] =
     ["EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT", "ORACLE", "MSSQL", "MAXDB"];
-/// MariaDB's modes that only affect `SHOW CREATE`, or stand for others that it lists too. MySQL's `ANSI`
+/// MariaDB's modes that change no result, or stand for others that it lists too. MySQL's `ANSI`
 /// would add `ONLY_FULL_GROUP_BY`.
-const DISPENSABLE_MODES: [&str; 8] = [
+const DISPENSABLE_MODES: [&str; 10] = [
+    "NO_AUTO_CREATE_USER",
+    "IGNORE_BAD_TABLE_OPTIONS",
     "NO_KEY_OPTIONS",
     "NO_TABLE_OPTIONS",
     "NO_FIELD_OPTIONS",
@@ -25,12 +31,14 @@ const DISPENSABLE_MODES: [&str; 8] = [
     "ANSI",
 ];
 
-/// Adapts a stored program of the other family to `target`.
+/// Adapts a stored program of the other family to `target`, apart from its [`changed_behavior`].
 pub fn adapt_program(program: &mut DefinitionEntry, target: Family) {
     if target == Family::Mariadb {
         disarm_mariadb_comments(program);
     }
-    let has_groups = program.create.to_uppercase().contains("GROUP");
+    let sql_mode = program.settings.as_ref().map_or("", |it| &it.sql_mode);
+    let has_groups = tokens(program.create.as_bytes(), sql_mode)
+        .is_some_and(|tokens| (0..tokens.len()).any(|at| tokens.is_keyword(at, "GROUP")));
     let has_mode = !matches!(&*program.kind, "VIEW" | "SEQUENCE");
     let Some(settings) = program.settings.as_mut().filter(|_| has_mode) else { return };
     let (foreign, own) = match target {
@@ -45,7 +53,9 @@ pub fn adapt_program(program: &mut DefinitionEntry, target: Family) {
     match target {
         // MariaDB would reject the columns that depend functionally on the groups.
         Family::Mariadb => modes.retain(|it| !(has_groups && *it == "ONLY_FULL_GROUP_BY")),
-        Family::Mysql => modes.retain(|it| !DISPENSABLE_MODES.contains(it)),
+        Family::Mysql => {
+            modes.retain(|it| !DISPENSABLE_MODES.contains(it) && !MARIADB_MODES.contains(it))
+        }
     }
     settings.sql_mode = modes.join(",");
 }
@@ -74,6 +84,12 @@ pub fn changed_behavior(create: &str, sql_mode: &str, target: Family) -> Option<
         return Some(format!("it has the SQL mode {mode}, which MySQL lacks"));
     }
     let tokens = tokens(create.as_bytes(), sql_mode)?;
+    if (1..tokens.len()).any(|at| is_hexadecimal_operand(&tokens, at)) {
+        return Some(
+            "it computes with an x'..' literal, which is a number only on MySQL, unlike 0x.."
+                .to_owned(),
+        );
+    }
     let mut calls = (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "REGEXP_REPLACE"));
     calls.any(|at| has_back_reference(&tokens, at + 1)).then(|| {
         r"its REGEXP_REPLACE has a back reference, which is \1 on MariaDB and $1 on MySQL"
@@ -88,6 +104,19 @@ pub fn lost_properties(create: &str, target: Family) -> Vec<&'static str> {
         Family::Mariadb => table.lost_on_mariadb(),
         Family::Mysql => table.lost_on_mysql(),
     }
+}
+
+fn is_hexadecimal_operand(tokens: &Tokens<'_>, at: usize) -> bool {
+    let is_operator = |at: usize| {
+        matches!(
+            tokens.text(at),
+            b"+" | b"-" | b"*" | b"/" | b"%" | b"&" | b"|" | b"^" | b"~" | b"<<" | b">>"
+        ) || tokens.is_keyword(at, "DIV")
+            || tokens.is_keyword(at, "MOD")
+    };
+    matches!(tokens.text(at), [b'x' | b'X', b'\'', ..])
+        && tokens.kind(at - 1) != Some(TokenKind::Introducer)
+        && (is_operator(at - 1) || is_operator(at + 1))
 }
 
 /// Whether a string in the third of the arguments that begin at `open` has `$` or `\` before a digit.
@@ -156,9 +185,17 @@ mod tests {
         let mut program = function(query, "ONLY_FULL_GROUP_BY,TIME_TRUNCATE_FRACTIONAL");
         adapt_program(&mut program, Family::Mariadb);
         assert_eq!(program, function(query, ""));
-        let mut program = function(query, "ANSI_QUOTES,ANSI,TIME_ROUND_FRACTIONAL");
+        let mut program =
+            function(query, "ANSI_QUOTES,ANSI,NO_AUTO_CREATE_USER,TIME_ROUND_FRACTIONAL");
         adapt_program(&mut program, Family::Mysql);
         assert_eq!(program, function(query, "ANSI_QUOTES"));
+    }
+
+    #[test]
+    fn only_a_hexadecimal_string_in_arithmetic_changes() {
+        let changes = |sql: &str| changed_behavior(sql, "", Family::Mysql).is_some();
+        assert!(changes("RETURN f & x'31'") && changes("RETURN X'31' + 0"));
+        assert!(!changes("RETURN CONCAT(x'31', 0x31 + 1, _latin1 x'31' + 1) = x'31'"));
     }
 
     #[test]

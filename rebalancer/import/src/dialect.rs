@@ -20,9 +20,6 @@ const COLLATIONS: [&str; 9] = [
     "utf8mb4_uca1400_nopad_as_ci utf8mb4_0900_as_ci",
     "utf8mb4_uca1400_nopad_as_cs utf8mb4_0900_as_cs",
 ];
-const MARIADB_MODES: &str = "NO_AUTO_CREATE_USER EMPTY_STRING_IS_NULL SIMULTANEOUS_ASSIGNMENT \
-                             TIME_ROUND_FRACTIONAL IGNORE_BAD_TABLE_OPTIONS";
-const MYSQL_MODES: &str = "TIME_TRUNCATE_FRACTIONAL";
 
 /// What to do about a definition whose collation would change.
 pub(crate) const COLLATION_REMEDY: &str = "name the collation in its definition, or give the shards the old server's default \
@@ -118,19 +115,11 @@ impl Dialect {
             other_family::adapt_program(object, self.family);
         }
         let mut settings = object.settings.take().unwrap_or_default();
-        settings.sql_mode = self.sql_mode(&settings.sql_mode);
         for name in [&mut settings.collation, &mut settings.database_collation] {
             *name = self.collation(name).unwrap_or_default().to_owned();
         }
         object.edit(|text| self.adapt(text, &settings.sql_mode));
         object.settings = Some(settings);
-    }
-
-    /// Removes the modes that only the other family has.
-    pub(crate) fn sql_mode(&self, modes: &str) -> String {
-        let foreign = if self.family == Family::Mysql { MARIADB_MODES } else { MYSQL_MODES };
-        let known = modes.split(',').filter(|mode| foreign.split(' ').all(|it| it != *mode));
-        known.collect::<Vec<_>>().join(",")
     }
 }
 

@@ -27,8 +27,9 @@ use shardline_router::utf8_literal;
 use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeSet;
 
-/// The errors for unknown syntax, character sets, collations and types.
-const UNKNOWN_SYNTAX: [u16; 4] = [1064, 1115, 1273, 4161];
+/// The errors for unknown syntax, character sets, collations, options and types, and for a default or a key
+/// that a `TEXT` column cannot have.
+const UNSUPPORTED: [u16; 7] = [1064, 1101, 1115, 1170, 1273, 1911, 4161];
 /// The database or the table does not exist, or the name is a view's.
 pub(crate) const MISSING: [u16; 3] = [1049, 1146, 1347];
 
@@ -341,20 +342,23 @@ impl Server {
         }
     }
 
-    /// Says why this server cannot parse the origin's `CREATE TABLE`. It changes nothing.
+    /// Says why this server rejects the origin's `CREATE TABLE`, as far as a temporary table in `database` shows.
     pub(crate) async fn rejection_of(
         &mut self,
-        create: &str,
+        (database, create): (&str, &str),
         dialect: &Dialect,
     ) -> Result<Option<String>> {
-        let text = utf8_literal(dialect.adapt(&self.in_own_syntax(create, dialect), ""));
-        let sql = format!("USE information_schema; SET @sql = {text}; PREPARE trial FROM @sql");
+        let create = dialect.adapt(&self.in_own_syntax(create, dialect), "");
+        let Some(rest) = create.strip_prefix("CREATE TABLE ") else { return Ok(None) };
+        // A shard may not have the database yet.
+        let database = if self.side == Side::Cluster { "mysql" } else { database };
+        let sql = format!("USE {}; CREATE TEMPORARY TABLE {rest}", quote_identifier(database));
         let mut direct = self.open_direct().await?;
-        let prepared = direct.run(sql.as_bytes()).await.map_err(|it| self.failed(it));
+        let created = direct.run(sql.as_bytes()).await.map_err(|it| self.failed(it));
         direct.quit();
-        match prepared {
+        match created {
             Err(ImportError::Server { error: Refused(error), .. })
-                if UNKNOWN_SYNTAX.contains(&error.code) =>
+                if UNSUPPORTED.contains(&error.code) =>
             {
                 Ok(Some(format!("the other server rejects its definition ({error})")))
             }

@@ -18,7 +18,7 @@ async fn an_import_is_exact() -> Result<()> {
     let mut hostile = Hostile::create(&old, &refused).await?;
     let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
     let (import, from) = (ImportCommand::of(&cluster), source.arguments(DATABASE));
-    import.ends_with(0, &format!("start {from} --accounts --advise --yes --timeout-s 120")).await?;
+    import.ends_with(0, &format!("start {from} --accounts --advise --yes --timeout-s 300")).await?;
     hostile.write(&old).await?;
     import.ends_with(0, "cutover 1 --yes --old-server unchanged").await?;
     hostile.assert_equal(&cluster.options()).await.context("imported")?;

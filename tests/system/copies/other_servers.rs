@@ -81,17 +81,23 @@ mod slow {
         let cluster =
             UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
         let setup = [
-            "CREATE DATABASE d",
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE DATABASE other COLLATE utf8mb4_unicode_ci",
+            "USE other",
+            "CREATE FUNCTION d.g(x CHAR(5) BINARY) RETURNS TEXT DETERMINISTIC RETURN COLLATION(x)",
             "SET default_collation_for_utf8mb4 = utf8mb4_general_ci",
             "CREATE FUNCTION d.f(x VARCHAR(9) CHARSET utf8mb4) RETURNS TEXT DETERMINISTIC RETURN COLLATION(x)",
         ];
         sql::run(&mut cluster.connect().await?, &setup).await?;
         let backup = json(&cluster, &["backup", "create"]).await?;
         let mut client = cluster.connect().await?;
+        let query = "SELECT d.f('a'), d.g('a')";
+        let before = sql::rows(&mut client, query).await?;
         sql::run(&mut client, &["DROP DATABASE d"]).await?;
         ends_with(&cluster, 0, &["restore", "start", backup["id"].as_str().context("no id")?])
             .await?;
-        assert_eq!(sql::value(&mut client, "SELECT d.f('a')").await?, "utf8mb4_general_ci");
+        assert_eq!(before, [["utf8mb4_general_ci", "utf8mb4_unicode_ci"]]);
+        assert_eq!(sql::rows(&mut client, query).await?, before);
         Ok(())
     }
 
@@ -123,7 +129,9 @@ mod slow {
             refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(1 such"),
             "{refusal}"
         );
-        json(&target, &[&restore[..], &["--force"]].concat()).await.map(drop)
+        json(&target, &[&restore[..], &["--force"]].concat()).await?;
+        assert_eq!(sql::value(&mut target.connect().await?, "SELECT d.is_uuid(1)").await?, "7");
+        Ok(())
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -302,6 +302,7 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
         "CREATE DATABASE shop",
         "CREATE TABLE shop.plain (id INT PRIMARY KEY, j JSON, n TEXT COMPRESSED)",
         "CREATE TABLE shop.typed (id INT PRIMARY KEY, u UUID)",
+        "CREATE TABLE shop.noted (id INT PRIMARY KEY, n TEXT DEFAULT 'x')",
         "SET sql_mode = SIMULTANEOUS_ASSIGNMENT",
         "CREATE PROCEDURE shop.p() DO 1",
     ];
@@ -311,6 +312,7 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     ensure!(code != Some(0) && !report.contains("shop.plain cannot"), "{report}");
     ensure!(report.contains("On MySQL, shop.plain would lose the JSON type"), "{report}");
     ensure!(report.contains("On MySQL, shop.plain would lose the compression"), "{report}");
+    ensure!(report.contains("shop.noted cannot be imported"), "{report}");
     ensure!(report.contains("shop.typed cannot be imported"), "{report}");
     ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())

@@ -195,6 +195,10 @@ impl ChangedObjects {
         if let Some(family) = manifest.other_family(is_mariadb) {
             behaviors.extend(changed_behaviors(manifest, family));
             settings.extend(lost_properties(manifest, family));
+            settings.push(format!(
+                "{}; only MySQL rounds fractional seconds by default; test the application",
+                other_family::DIFFERENCES
+            ));
         }
         Ok(Self { collations, functions, behaviors, settings, is_same_family, is_certain })
     }

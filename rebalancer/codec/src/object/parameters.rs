@@ -43,30 +43,46 @@ pub(super) async fn declare_collations<Q: Query>(
     let mut create = routine.statement();
     for row in server.query(sql.as_bytes()).await? {
         let [position, charset, collation, utf8mb4] = [0, 1, 2, 3].map(|at| text(&row, at));
-        let Some(&Parameter { end, names_utf8mb4, .. }) =
-            ends.iter().find(|it| it.position.to_string() == position)
-        else {
+        let Some(parameter) = ends.iter().find(|it| it.position.to_string() == position) else {
             continue;
         };
-        if names_utf8mb4 && collation != utf8mb4 {
-            create.splice(end..end, format!(" COLLATE {collation}").bytes());
-        } else if !names_utf8mb4 && collation != settings.database_collation {
-            create
-                .splice(end..end, format!(" CHARACTER SET {charset} COLLATE {collation}").bytes());
-        }
+        let end = parameter.end;
+        let (start, clause) = match parameter.attribute {
+            Attribute::Utf8mb4 if collation != utf8mb4 => (end, format!(" COLLATE {collation}")),
+            Attribute::None if collation != settings.database_collation => {
+                (end, format!(" CHARACTER SET {charset} COLLATE {collation}"))
+            }
+            Attribute::Binary { start } => {
+                (start, format!(" CHARACTER SET {charset} COLLATE {collation}"))
+            }
+            Attribute::Utf8mb4 | Attribute::None => continue,
+        };
+        create.splice(start..end, clause.bytes());
     }
     routine.set_statement(&create);
     Ok(())
 }
 
-/// A string parameter that has no attribute, or only the character set utf8mb4.
+/// A string parameter whose collation depends on the session that has created it.
 #[derive(Debug, PartialEq, Eq)]
 struct Parameter {
     /// Its position, from 1.
     position: usize,
     /// The byte after it.
     end: usize,
-    names_utf8mb4: bool,
+    attribute: Attribute,
+}
+
+/// The only attribute of such a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attribute {
+    None,
+    /// That character set.
+    Utf8mb4,
+    /// `BINARY`, which MySQL ignores here. It follows the byte `start`.
+    Binary {
+        start: usize,
+    },
 }
 
 fn uncollated(routine: &DefinitionEntry) -> Vec<Parameter> {
@@ -86,19 +102,20 @@ fn uncollated(routine: &DefinitionEntry) -> Vec<Parameter> {
             let declared = words.get(1 + usize::from(has_mode)..).unwrap_or_default();
             let names_utf8mb4 = declared.last().is_some_and(|at| is_any(at, &["UTF8MB4"]));
             let is_allowed = |at: &usize| {
-                is_any(at, &["VARYING", "VARCHAR"])
-                    || (names_utf8mb4
-                        && is_any(at, &["CHARSET", "CHARACTER", "CHAR", "SET", "UTF8MB4"]))
+                is_any(at, &["VARYING", "VARCHAR", "CHAR"])
+                    || (names_utf8mb4 && is_any(at, &["CHARSET", "CHARACTER", "SET", "UTF8MB4"]))
+            };
+            let (declared, attribute) = match declared {
+                [typed @ .., last] if *last == at - 1 && is_any(last, &["BINARY"]) => {
+                    (typed, Attribute::Binary { start: tokens[last - 1].span.range().end })
+                }
+                _ => (declared, if names_utf8mb4 { Attribute::Utf8mb4 } else { Attribute::None }),
             };
             if let [first, rest @ ..] = declared
                 && is_any(first, &TYPES)
                 && rest.iter().all(is_allowed)
             {
-                found.push(Parameter {
-                    position,
-                    end: tokens[at - 1].span.range().end,
-                    names_utf8mb4,
-                });
+                found.push(Parameter { position, end: tokens[at - 1].span.range().end, attribute });
             }
             words.clear();
             position += 1;
@@ -125,11 +142,14 @@ mod tests {
         let routine = DefinitionEntry { kind, create: create.clone(), ..Default::default() };
         let end = |part: &str| create.find(part).unwrap() + part.len();
         let found = Vec::from_iter(
-            uncollated(&routine).iter().map(|it| (it.position, it.end, it.names_utf8mb4)),
+            uncollated(&routine).iter().map(|it| (it.position, it.end, it.attribute)),
         );
-        assert_eq!(
-            found,
-            [(2, end("')')"), false), (5, end("e TEXT"), false), (6, end("utf8mb4"), true)]
-        );
+        let expected = [
+            (2, end("')')"), Attribute::None),
+            (4, end("BINARY"), Attribute::Binary { start: end("CHAR(1)") }),
+            (5, end("e TEXT"), Attribute::None),
+            (6, end("utf8mb4"), Attribute::Utf8mb4),
+        ];
+        assert_eq!(found, expected);
     }
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
 use shardline_binlog::Family;
-use shardline_codec::other_family::lost_properties;
+use shardline_codec::other_family::{DIFFERENCES, lost_properties};
 
 const REMEDY: &str = "Change it, or use shards of the source's server family.";
 
@@ -28,13 +28,12 @@ pub(super) fn check_sessions(dialect: &Dialect, report: &mut Report) {
         message,
         format!("Add {mode} to the shards' sql_mode. Stored programs get it by themselves."),
     );
-    let message = "The server families differ in some functions, such as those for regular expressions and JSON. \
-                   Only MySQL's spatial functions follow the axis order of an SRID.";
+    let message = format!("{DIFFERENCES}.");
     report.add(
         Warning,
         "settings",
         message,
-        "Test the application, and the views and programs that use them.",
+        "Test the application, its views and its stored programs.",
     );
     let message = "Statements cannot pass through from a session whose collation the source lacks, such as \
                    the default of MySQL or MariaDB 11.";
@@ -63,7 +62,7 @@ pub(super) async fn check_table(
         let message = format!("On {shards}, {name} would lose {lost}.");
         report.add(Warning, "table", message, format!("Use {source} shards to keep that."));
     }
-    let rejection = cluster.rejection_of(create, dialect).await?;
+    let rejection = cluster.rejection_of((&name.0, create), dialect).await?;
     if let Some(reason) = dialect.changed_by_family(create, "").or(rejection) {
         report.add(Obstacle, "table", format!("{name} cannot be imported: {reason}."), REMEDY);
     }

@@ -155,7 +155,7 @@ impl Link {
         create: &str,
         tracker: &mut Tracker,
     ) -> Result<()> {
-        if let Some(reason) = self.target.rejection_of(create, &self.dialect).await? {
+        if let Some(reason) = self.target.rejection_of((&name.0, create), &self.dialect).await? {
             return Err(ImportError::Blocked(format!(
                 "{name} must be copied again, but {reason}; change the table"
             )));
