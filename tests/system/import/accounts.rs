@@ -202,3 +202,34 @@ async fn hosts_roles_and_definers_give_the_same_access_as_on_the_source() -> Res
     ensure!(sql::rows(&mut root, "SHOW GRANTS FOR u599").await?.len() == 2);
     compare().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_account_admits_no_other_client_and_its_losses_are_named() -> Result<()> {
+    let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+        "CREATE USER inert@'0.0.0.0/0.0.0.0' IDENTIFIED BY 'secret', app@'%' IDENTIFIED BY 'secret', \
+         app@'127.0.0.%' IDENTIFIED BY 'secret'",
+        "GRANT SELECT ON shop.* TO inert@'0.0.0.0/0.0.0.0', app@'%'",
+        "GRANT INSERT ON shop.t TO app@'127.0.0.%'",
+        "/*!80014 ALTER USER app@'%' IDENTIFIED BY 'new' RETAIN CURRENT PASSWORD */",
+        "/*M! ALTER USER app@'%' IDENTIFIED VIA mysql_native_password USING PASSWORD('new') \
+         OR mysql_native_password USING PASSWORD('secret') */",
+    ];
+    source.run(&setup).await?;
+    let status = import
+        .ends_with(0, &format!("start {} --accounts --yes", source.arguments("shop")))
+        .await?;
+    ensure!(status.contains("app@% has several passwords"), "{status}");
+    ensure!(status.matches("may also use").count() == 1, "{status}");
+    ensure!(
+        status.contains("app@127.0.0.% may also use the database and table privileges of app@%"),
+        "{status}"
+    );
+    for options in [source.server.options(), cluster.options()] {
+        let options = OptsBuilder::from_opts(options).user(Some("inert")).pass(Some("secret"));
+        ensure!(Conn::new(options).await.is_err());
+    }
+    Ok(())
+}

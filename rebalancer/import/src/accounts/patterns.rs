@@ -5,7 +5,7 @@ use shardline_model::{
     pattern,
     privileges::{Grant, Privileges, Scope},
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::Ipv4Addr};
 
 /// The level of exactly one database.
 pub(super) fn database_scope(name: &str) -> Scope {
@@ -25,6 +25,16 @@ pub(super) fn precedes(one: &str, other: &str) -> bool {
         letters.find(['%', '_']).map_or([usize::MAX; 2], |first| [first, literal])
     };
     (other == "%" && one != other) || rank(one).into_iter().zip(rank(other)).all(|(a, b)| a > b)
+}
+
+/// Whether a server accepts this network as a host, but lets no client match it. A cluster would.
+pub(super) fn matches_no_client(host: &str, is_mysql: bool) -> bool {
+    let Some((_, mask)) = host.split_once('/') else { return false };
+    match mask.parse::<Ipv4Addr>().map(Ipv4Addr::to_bits) {
+        Ok(bits) => bits == 0 || (is_mysql && bits.leading_ones() != bits.count_ones()),
+        // Only MySQL knows prefix lengths.
+        Err(_) => !is_mysql || mask.parse() == Ok(0_u8),
+    }
 }
 
 /// Whether some name may match both patterns.
@@ -77,6 +87,20 @@ mod tests {
             let grants =
                 Vec::from_iter(resolve(&all, &["my_b".into()]).iter().map(Grant::to_string));
             assert_eq!(grants.join("; "), expected);
+        }
+    }
+
+    #[test]
+    fn a_server_ignores_some_netmasks() {
+        for (mask, on_mariadb, on_mysql) in [
+            ("255.255.0.0", false, false),
+            ("0.0.0.0", true, true),
+            ("255.0.255.0", false, true),
+            ("8", true, false),
+            ("0", true, true),
+        ] {
+            let found = [false, true].map(|it| matches_no_client(&format!("10.0.0.0/{mask}"), it));
+            assert_eq!(found, [on_mariadb, on_mysql], "{mask}");
         }
     }
 }

@@ -14,6 +14,7 @@ use shardline_model::{
     account::AccountName,
     catalog::{Catalog, User},
     import::{ADMINISTRATOR, substitute_key},
+    pattern,
     privileges::{AccountPrivileges, GRANTS_MAX, Grant, Privileges, Scope},
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,7 @@ impl Selection {
             selector.add_accounts(namesakes);
         }
         definers.iter().for_each(|definer| selector.add_substitute(definer));
+        selector.note_differences(definers);
         selector.selection
     }
 
@@ -318,6 +320,43 @@ impl<'a> Selector<'a> {
             _ => return,
         };
         self.selection.notes.push(format!("The account {name} {problem}."));
+    }
+
+    /// Names the accounts that lack a way to log in, or privileges, that they have on the source.
+    fn note_differences(&mut self, definers: &BTreeSet<SourceName>) {
+        let mut notes = Vec::from_iter(self.source.without_host.iter().map(|user| {
+            format!("The account {user} with an empty host is not imported. If it is in use, create it for '%'.")
+        }));
+        let is_imported = |name: &&SourceName| self.selection.users.contains_key(&name.key());
+        for name in self.source.with_alternatives.iter().filter(is_imported) {
+            notes.push(format!("The account {name} has several passwords or plugins, and keeps only its primary one."));
+        }
+
+        // A server matches the hosts of these grants against the client's, whatever its account is.
+        let logins = || self.source.logins.keys();
+        for name in BTreeSet::from_iter(logins().filter(is_imported).chain(definers)) {
+            let own = self.sum(&self.source.active(name, []));
+            let is_wider =
+                |it: &&SourceName| it.user == name.user && pattern::matches(&it.host, &name.host);
+            for wider in logins().filter(is_wider).filter(|it| *it != name && !name.host.is_empty())
+            {
+                let held = self.sum(&Vec::from_iter(self.source.grants.get(wider)));
+                let mut both = own.clone();
+                let grants = self.relevant(&held).grants();
+                grants
+                    .iter()
+                    .filter(|it| it.scope != Scope::Everywhere)
+                    .for_each(|it| both.grant(it));
+                if both != own && !is_administrative(&own) && self.source.grants.contains_key(name)
+                {
+                    notes.push(format!(
+                        "On the source, {name} may also use the database and table privileges of {wider}. \
+                         Grant those that it needs to it there."
+                    ));
+                }
+            }
+        }
+        self.selection.notes.extend(notes);
     }
 
     /// Adds an account or a role with its privileges.

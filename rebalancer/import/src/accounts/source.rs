@@ -2,7 +2,7 @@
 
 use super::{
     grants::{Grants, SourceName},
-    patterns::precedes,
+    patterns::{matches_no_client, precedes},
 };
 use crate::{definers::NO_SUCH_GRANT, dialect, error::Result, server::Server};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
@@ -28,6 +28,10 @@ pub(super) struct SourceAccounts {
     pub(super) public: Grants,
     /// The accounts without a user name, for clients on other machines.
     pub(super) anonymous: Vec<SourceName>,
+    /// The accounts that have a second password or plugin.
+    pub(super) with_alternatives: BTreeSet<SourceName>,
+    /// The users of MySQL's accounts with an empty host, which means any.
+    pub(super) without_host: Vec<String>,
     /// On MySQL, a definer has the privileges of its default roles.
     pub(super) is_mysql: bool,
 }
@@ -45,6 +49,11 @@ pub(super) async fn read(
         let sql = "SELECT host FROM mysql.user WHERE user = '' AND host <> 'localhost'";
         all.anonymous
             .extend(server.texts(sql).await?.iter().map(|[host]| SourceName::new("", host)));
+        all.with_alternatives = read_alternatives(server).await?;
+        if is_mysql {
+            let sql = "SELECT user FROM mysql.user WHERE user <> '' AND host = ''";
+            all.without_host = server.texts::<1>(sql).await?.concat();
+        }
     }
     let settings = if is_mysql { MysqlSettings::read(server).await? } else { Default::default() };
     let public = SourceName::new("PUBLIC", "");
@@ -82,6 +91,20 @@ pub(super) async fn read(
     all.public = all.grants.remove(&public).unwrap_or_default();
     all.logins.remove(&public);
     Ok(all)
+}
+
+async fn read_alternatives(server: &mut Server) -> Result<BTreeSet<SourceName>> {
+    let sql = match server.family() {
+        _ if server.is_shardline() => return Ok(BTreeSet::new()),
+        Family::Mariadb => {
+            "SELECT user, host FROM mysql.global_priv WHERE JSON_LENGTH(priv, '$.auth_or') > 1"
+        }
+        Family::Mysql => {
+            "SELECT user, host FROM mysql.user \
+             WHERE 0 /*!80014 OR JSON_CONTAINS_PATH(user_attributes, 'one', '$.additional_password') */"
+        }
+    };
+    Ok(server.texts(sql).await?.iter().map(|[user, host]| SourceName::new(user, host)).collect())
 }
 
 async fn show_grants(server: &mut Server, name: &SourceName) -> Result<Vec<String>> {
@@ -190,9 +213,8 @@ async fn read_logins(server: &mut Server) -> Result<BTreeMap<SourceName, Result<
             logins.insert(name, Ok(account));
             continue;
         }
-        // MariaDB accepts a network with a prefix length, but lets no client match it.
-        let has_prefix = host.split_once('/').is_some_and(|(_, mask)| !mask.contains('.'));
-        let is_inert = has_prefix && server.family() == Family::Mariadb && !server.is_shardline();
+        let is_inert =
+            !server.is_shardline() && matches_no_client(&host, server.family() == Family::Mysql);
         if user.is_empty() || host.is_empty() || is_inert {
             continue;
         }
