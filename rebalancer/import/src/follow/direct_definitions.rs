@@ -5,11 +5,13 @@
 //! differently, and a needless replacement can cost an object its definer.
 
 use crate::{
+    definers::has_definer_of,
     error::Result,
     job::{Job, Name, ObjectKind},
     link::Link,
     server::Server,
 };
+use shardline_model::catalog::Catalog;
 use std::collections::BTreeSet;
 
 /// Returns an object's stored name and its detail, as [`Server::objects`] lists them.
@@ -36,6 +38,24 @@ impl Link {
             self.undo_direct_definition(*kind, name, job).await?;
         }
         Ok(())
+    }
+
+    /// Whether a change of its status has left an event enabled, or with another definer than the cluster's.
+    pub(super) async fn is_enabled_or_reassigned(
+        &mut self,
+        name: &Name,
+        catalog: &Catalog,
+        job: &Job,
+    ) -> Result<bool> {
+        let Some((name, status)) = find(&mut self.target, ObjectKind::Event, name).await? else {
+            return Ok(false);
+        };
+        let wanted = self.origin.listed_object(ObjectKind::Event, &name).await?;
+        let found = self.target.listed_object(ObjectKind::Event, &name).await?;
+        let is_reassigned = wanted.zip(found).is_some_and(|(wanted, found)| {
+            !has_definer_of(&wanted, &found, &self.origin, catalog, job.id)
+        });
+        Ok(status == "ENABLED" || is_reassigned)
     }
 
     async fn undo_direct_definition(

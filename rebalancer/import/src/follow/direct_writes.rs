@@ -38,6 +38,8 @@ pub(super) struct Scan {
     tables: BTreeSet<Option<Name>>,
     /// The views and stored programs that other sessions have changed in the part that is being read.
     objects: BTreeSet<(ObjectKind, Name)>,
+    /// The events that they have only enabled or disabled.
+    statuses: BTreeSet<Name>,
     /// The connection id of the import's session. Unknown in the first part, since a restart of the
     /// server may have reused it.
     own_session: Option<u32>,
@@ -111,7 +113,7 @@ impl Scan {
                         ));
                     }
                 }
-                Effect::EventStatus(name) => drop(self.objects.insert((ObjectKind::Event, name))),
+                Effect::EventStatus(name) => drop(self.statuses.insert(name)),
                 _ => {}
             },
             EventBody::Rows(rows) => {
@@ -168,7 +170,7 @@ impl Server {
 impl Link {
     /// Records the direct writes so far, if the old server is the target.
     pub(crate) async fn find_direct_writes(&mut self, tracker: &mut Tracker) -> Result<()> {
-        let job = &mut tracker.job;
+        let (importer, job) = (&tracker.importer, &mut tracker.job);
         let from = job.switch.scanned_to.clone().filter(|_| self.target.side == Side::Source);
         let Some(from) = from else { return Ok(()) };
         let (end, address) =
@@ -181,6 +183,7 @@ impl Link {
                     decoder: Decoder::new(Checksum::Crc32),
                     tables: BTreeSet::new(),
                     objects: BTreeSet::new(),
+                    statuses: BTreeSet::new(),
                     own_session: None,
                 },
             };
@@ -188,6 +191,13 @@ impl Link {
         };
         match scanned.await {
             Ok(mut scan) if !end.precedes(&from) => {
+                for event in std::mem::take(&mut scan.statuses) {
+                    if Box::pin(self.is_enabled_or_reassigned(&event, &importer.catalog(), job))
+                        .await?
+                    {
+                        scan.objects.insert((ObjectKind::Event, event));
+                    }
+                }
                 Box::pin(self.undo_direct_definitions(&std::mem::take(&mut scan.objects), job))
                     .await?;
                 if scan.own_session.is_none() {
