@@ -57,7 +57,12 @@ pub(super) async fn run(verb: &ImportVerb) -> Result<(), Failure> {
                     ExitReason::Failed,
                     format!("{rows} rows or definitions differ"),
                 )
-                .hint(format!("run `shardline import verify {} --repair`", view.id))),
+                .hint(if *repair {
+                    "the other side cannot store these values; change them, or switch with --force"
+                        .to_owned()
+                } else {
+                    format!("run `shardline import verify {} --repair`", view.id)
+                })),
                 _ => Ok(()),
             }
         }

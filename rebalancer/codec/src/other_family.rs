@@ -97,7 +97,18 @@ pub fn changed_behavior(create: &str, sql_mode: &str, target: Family) -> Option<
     })
 }
 
-/// Names what a table of the other family loses on `target`.
+/// Names what a table of the other family, and its values, lose on `target`.
+pub fn losses(create: &str, target: Family) -> Vec<&'static str> {
+    let mut lost = lost_properties(create, target);
+    if target == Family::Mariadb
+        && ShownTable::parse(create).columns().any(|it| it.type_name == "json")
+    {
+        lost.push("the JSON_TYPE of the dates, times, decimals and binary strings in its documents, which become text");
+    }
+    lost
+}
+
+/// Names what the definition of a table of the other family loses on `target`.
 pub fn lost_properties(create: &str, target: Family) -> Vec<&'static str> {
     let table = ShownTable::parse(create);
     match target {

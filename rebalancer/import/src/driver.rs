@@ -138,7 +138,10 @@ async fn drive(tracker: &mut Tracker) {
 /// import needs no source, so it fails only if the step `was_ending` it.
 async fn report(error: &ImportError, was_ending: bool, tracker: &mut Tracker) -> Result<()> {
     adopt_route(tracker).await?;
-    match tracker.pending().filter(|(_, request)| was_ending || !request.ends()) {
+    // Such a request has arrived after the error, and the next attempt overrides that.
+    let is_overridden = error.is_direct_write() && tracker.accepts_loss();
+    match tracker.pending().filter(|(_, request)| (was_ending || !request.ends()) && !is_overridden)
+    {
         Some((serial, request)) => {
             tracker.answer(serial, (!is_done(request, tracker)).then_some(error)).await
         }

@@ -55,6 +55,13 @@ impl ImportError {
         self.code().is_some_and(|code| !is_transient(code))
     }
 
+    pub(crate) fn is_direct_write(&self) -> bool {
+        match self {
+            Self::While(_, error) => error.is_direct_write(),
+            _ => matches!(self, Self::DirectWrites(_)),
+        }
+    }
+
     pub(crate) fn during(self, action: impl Into<String>) -> Self {
         match self {
             Self::Superseded => self,

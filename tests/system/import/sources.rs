@@ -272,7 +272,8 @@ async fn a_table_that_is_copied_back_to_mysql_keeps_what_mariadb_lacks() -> Resu
         "CREATE TABLE shop.place (id INT PRIMARY KEY, g POINT SRID 4326)",
     ];
     source.run(&setup).await?;
-    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    let report = import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+    ensure!(report.contains("On MariaDB, shop.t would lose the JSON_TYPE"), "{report}");
     import.ends_with(0, "cutover 1 --old-server unchanged --yes").await?;
     let (mut client, mut old) = (cluster.connect().await?, source.server.connect().await?);
 
@@ -303,6 +304,7 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
         "CREATE TABLE shop.plain (id INT PRIMARY KEY, j JSON, n TEXT COMPRESSED)",
         "CREATE TABLE shop.typed (id INT PRIMARY KEY, u UUID)",
         "CREATE TABLE shop.noted (id INT PRIMARY KEY, n TEXT DEFAULT 'x')",
+        "CREATE TABLE shop.fine (id INT PRIMARY KEY, d DECIMAL(50,38))",
         "SET sql_mode = SIMULTANEOUS_ASSIGNMENT",
         "CREATE PROCEDURE shop.p() DO 1",
     ];
@@ -313,6 +315,7 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     ensure!(report.contains("On MySQL, shop.plain would lose the JSON type"), "{report}");
     ensure!(report.contains("On MySQL, shop.plain would lose the compression"), "{report}");
     ensure!(report.contains("shop.noted cannot be imported"), "{report}");
+    ensure!(report.contains("shop.fine cannot be imported"), "{report}");
     ensure!(report.contains("shop.typed cannot be imported"), "{report}");
     ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())

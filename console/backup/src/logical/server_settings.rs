@@ -247,7 +247,7 @@ fn changed_behaviors(manifest: &Manifest, family: Family) -> Vec<String> {
 
 fn lost_properties(manifest: &Manifest, family: Family) -> impl Iterator<Item = String> {
     manifest.tables.iter().flat_map(move |table| {
-        let lost = other_family::lost_properties(&table.create, family).into_iter();
+        let lost = other_family::losses(&table.create, family).into_iter();
         lost.map(|it| format!("on these servers, TABLE {} loses {it}", table.full_name()))
     })
 }

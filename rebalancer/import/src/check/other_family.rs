@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
 use shardline_binlog::Family;
-use shardline_codec::other_family::{DIFFERENCES, lost_properties};
+use shardline_codec::other_family::{DIFFERENCES, losses};
 
 const REMEDY: &str = "Change it, or use shards of the source's server family.";
 
@@ -54,7 +54,7 @@ pub(super) async fn check_table(
     if dialect.keeps_collations {
         return Ok(());
     }
-    for lost in lost_properties(create, dialect.family) {
+    for lost in losses(create, dialect.family) {
         let (shards, source) = match dialect.family {
             Family::Mariadb => ("MariaDB", "MySQL"),
             Family::Mysql => ("MySQL", "MariaDB"),
