@@ -49,3 +49,42 @@ async fn an_upsert_finds_conflicts_in_a_prefix_key() -> Result<()> {
     ensure!(sql::rows(&mut client, "SELECT * FROM d.t").await? == [["1", "abc", "3"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_global_prefix_key_pads_fixed_length_values() -> Result<()> {
+    let config = ClusterConfig { shards: 2, meta: 1, proxies: 1, ..ClusterConfig::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut client = cluster.connect(0).await?;
+    let no_pad =
+        if shardline_tests::server::is_mysql() { "utf8mb4_0900_bin" } else { "utf8mb4_nopad_bin" };
+    sql::run(&mut client, &["CREATE DATABASE d"]).await?;
+    for (kind, first, equal, other) in [
+        ("BINARY(8)".to_owned(), "'ab'", "x'616200'", "'ab '"),
+        (format!("CHAR(8) COLLATE {no_pad}"), "'ab'", "'ab  x'", "'ab x'"),
+        (format!("CHAR(8) COLLATE {no_pad}"), "'ab  x'", "'ab'", "'ab x'"),
+    ] {
+        let setup = [
+            format!(
+                "CREATE TABLE d.t (id INT PRIMARY KEY, v {kind}, UNIQUE (v(4))) SHARD BY HASH (id)"
+            ),
+            format!("INSERT INTO d.t VALUES (1, {first}), (2, {other})"),
+        ];
+        sql::run(&mut client, &setup).await?;
+        for write in [
+            format!("INSERT INTO d.t VALUES (3, {equal})"),
+            format!("UPDATE d.t SET v = {equal} WHERE id = 2"),
+        ] {
+            let error = sql::run(&mut client, &[&write]).await.err().map(|it| format!("{it:#}"));
+            ensure!(error.as_ref().is_some_and(|it| it.contains("1062")), "{write}: {error:?}");
+        }
+        let upsert = format!("INSERT INTO d.t VALUES (3, {equal}) ON DUPLICATE KEY UPDATE id = 9");
+        sql::run(&mut client, &[upsert]).await?;
+        assert_eq!(
+            sql::rows(&mut client, "SELECT id FROM d.t ORDER BY 1").await?,
+            [["2"], ["9"]],
+            "{kind}"
+        );
+        sql::run(&mut client, &["DELETE FROM d.t WHERE id > 0", "DROP TABLE d.t"]).await?;
+    }
+    Ok(())
+}

@@ -109,6 +109,8 @@ impl IndexPart {
         };
         let pads = |name: &str| !name.contains("nopad") && !name.contains("_0900_");
         match (self, column.collation.as_deref(), column.type_name()) {
+            // A server pads the prefix of a CHAR value, so trailing spaces count in no collation.
+            (Self::Prefix(_), Some(name), "char") if !pads(name) => format!("RTRIM({cut})"),
             (Self::Whole | Self::Prefix(_), ..) => cut,
             (Self::Digest(_), None, _) => format!("UNHEX(SHA2({cut}, 256))"),
             (Self::Digest(_), Some(name), _) => {

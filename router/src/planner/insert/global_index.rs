@@ -167,6 +167,9 @@ impl InsertIndex {
                 _ if matches!(self.index.part(at), IndexPart::Digest(_) | IndexPart::Text) => {
                     return Err(self.refuse_unknown_value("a server must compute the entry"));
                 }
+                _ if self.index.part(at) != IndexPart::Whole && column.type_name() == "binary" => {
+                    return Err(self.refuse_unknown_value("a server must pad the prefix"));
+                }
                 Literal::Text(text)
                     if self.index.part(at) != IndexPart::Whole && text.ends_with(' ') =>
                 {
