@@ -5,7 +5,7 @@ use crate::logical::{
     compare::compare, definitions::LOST, progress::Progress, restore::restore, session::Login,
     store::StoredBackup, target::Target,
 };
-use crate::server_dump::environment::copy_time_zones;
+use crate::server_dump::environment::copy_reference_data;
 use rustix::process::{Pid, Signal, kill_process};
 use shardline_admin::{error::OperationError, exit::Failure, secret::random};
 use shardline_base::{Shutdown, chain};
@@ -87,7 +87,9 @@ pub async fn test_restore(
         let catalog = target.catalog().await?;
         for (source, shard) in zone_source.iter().cycle().zip(catalog.shards.values()) {
             // The backup must be verifiable while its cluster is damaged.
-            if let Err(error) = copy_time_zones(*source, (&shard.primary, &target.account)).await {
+            if let Err(error) =
+                copy_reference_data(*source, (&shard.primary, &target.account)).await
+            {
                 tracing::warn!(%error, "cannot copy the time zones to the temporary cluster");
             }
         }

@@ -19,7 +19,7 @@ use shardline_backup::{
         DumpPosition,
         checksum::{difference_note, differing_tables},
         dump,
-        environment::dump_time_zones,
+        environment::dump_reference_data,
         is_dumped,
         sink::Sink,
         views::resolve_placeholders,
@@ -151,7 +151,7 @@ async fn load(
     let before = server.texts(state).await?.concat().concat();
     copy_accounts(&mut server, &mut target).await?;
     let mut loader = open_loader(&target).await?;
-    dump_time_zones(source, &target.account, &mut loader).await?;
+    dump_reference_data(source, &target.account, &mut loader).await?;
     let dumped = dump(source, &target.account, catalog, &mut loader).await?;
     verify(&mut loader, shard, &target.address, meta).await?;
     let DumpPosition::At(Position { file, offset }) = dumped else {

@@ -60,6 +60,21 @@ pub const COMMON_ZONES_SQL: &str = "SELECT 'named time zones', IF(COALESCE(\
      IS NULL, 'missing', 'loaded')";
 /// What loads them.
 pub const LOAD_ZONES: &str = "mariadb-tzinfo-to-sql /usr/share/zoneinfo | mariadb mysql";
+/// The name of the setting that lists MySQL's user-defined spatial reference systems. Without its system, a
+/// geometry is read with swapped axes, or not at all.
+pub const REFERENCE_SYSTEMS: &str = "user-defined spatial reference systems";
+/// The `FROM` and `WHERE` clauses for those. The built-in ones have EPSG's ids in the reserved ranges.
+pub const USER_REFERENCE_SYSTEMS: &str = "FROM information_schema.st_spatial_reference_systems WHERE srs_id <> 0 \
+     AND NOT (organization <=> 'EPSG' AND organization_coordsys_id <=> srs_id \
+     AND (srs_id <= 32767 OR srs_id BETWEEN 60000000 AND 69999999))";
+
+/// Selects that setting's name and value, on MySQL.
+pub fn reference_systems_sql() -> String {
+    format!(
+        "SELECT '{REFERENCE_SYSTEMS}', IFNULL(GROUP_CONCAT(srs_id ORDER BY srs_id), '') {USER_REFERENCE_SYSTEMS}"
+    )
+}
+
 /// Selects the default time zone as a setting, by its offsets in both halves of a year.
 pub const UTC_OFFSETS_SQL: &str = "SELECT 'UTC offsets in minutes', CONCAT_WS(', ', \
      TIMESTAMPDIFF(MINUTE, '2025-01-15', CONVERT_TZ('2025-01-15', '+00:00', @@global.time_zone)), \
@@ -110,11 +125,17 @@ impl ResultSettings {
         STATIC.into_iter().filter_map(option).collect()
     }
 
-    /// Returns the settings of both servers that `copy` changes. More time zones are no change.
+    /// Returns the settings of both servers that `copy` changes. More time zones or reference systems are no change.
     pub fn changes<'a>(&'a self, copy: &'a Self) -> impl Iterator<Item = ChangedSetting<'a>> {
         self.0.iter().filter_map(|(name, old)| {
             let new = copy.0.get(name)?;
-            let is_changed = old != new && (name != NAMED_ZONES || old == LOADED);
+            let is_changed = match name.as_str() {
+                NAMED_ZONES => old == LOADED && new != LOADED,
+                REFERENCE_SYSTEMS => {
+                    old.split_terminator(',').any(|id| new.split(',').all(|it| it != id))
+                }
+                _ => old != new,
+            };
             is_changed.then_some(ChangedSetting { name, old, new })
         })
     }

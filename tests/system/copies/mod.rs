@@ -23,6 +23,7 @@ mod new_shard;
 mod odd_keys;
 mod operand_types;
 mod other_servers;
+mod reference_systems;
 mod replica_zones;
 mod replicas;
 mod restored_programs;

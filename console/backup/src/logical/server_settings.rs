@@ -12,7 +12,7 @@ use shardline_codec::{
     stopwords::Stopwords,
 };
 use shardline_model::result_settings::{
-    ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
+    ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL, reference_systems_sql,
 };
 use shardline_model::sql::quote_identifier;
 use std::collections::BTreeSet;
@@ -112,6 +112,9 @@ pub(super) async fn result_settings(
     let mut rows = Vec::new();
     for query in [&ResultSettings::query(), NAMED_ZONES_SQL, UTC_OFFSETS_SQL] {
         rows.extend(server.texts(query).await?);
+    }
+    if !server.is_mariadb().await? {
+        rows.extend(server.texts(&reference_systems_sql()).await?);
     }
     Ok(ResultSettings::of_rows(rows))
 }

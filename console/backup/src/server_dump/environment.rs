@@ -74,16 +74,17 @@ impl StartupSettings {
     }
 }
 
-/// Sends the named time zones to `sink`, if the server has any.
+/// Sends the user-defined spatial reference systems and the named time zones to `sink`, if the server has any.
 ///
 /// # Errors
 /// A statement or the sink fails.
-pub async fn dump_time_zones(
+pub async fn dump_reference_data(
     address: &ServerAddress,
     account: &Account,
     sink: &mut impl Sink,
 ) -> Result<(), OperationError> {
     let mut control = Source::open(address, account).await?;
+    dump_reference_systems(&mut control, sink).await?;
     if control.rows("SELECT 1 FROM mysql.time_zone_name LIMIT 1").await?.is_empty() {
         return Ok(());
     }
@@ -106,20 +107,41 @@ pub async fn dump_time_zones(
     Ok(())
 }
 
-/// Replaces the named time zones of `target` and its replicas by those of `source`, if that has any.
+async fn dump_reference_systems(
+    source: &mut Source,
+    sink: &mut impl Sink,
+) -> Result<(), OperationError> {
+    let sql = format!(
+        "SELECT '' FROM DUAL WHERE 0 /*!80011 UNION ALL SELECT CONCAT(\
+         'CREATE SPATIAL REFERENCE SYSTEM IF NOT EXISTS ', srs_id, ' NAME ', QUOTE(srs_name), \
+         ' DEFINITION ', QUOTE(definition), \
+         IFNULL(CONCAT(' ORGANIZATION ', QUOTE(organization), ' IDENTIFIED BY ', organization_coordsys_id), ''), \
+         IF(description IS NULL, '', CONCAT(' DESCRIPTION ', QUOTE(description)))) {} */",
+        result_settings::USER_REFERENCE_SYSTEMS
+    );
+    for row in source.rows(&sql).await? {
+        let [create] = texts(&row);
+        sink.execute(format!("{}, autocommit = 1", shardline_codec::SESSION).as_bytes()).await?;
+        sink.execute(create.as_bytes()).await?;
+    }
+    Ok(())
+}
+
+/// Gives `target` and its replicas the spatial reference systems of `source`, and replaces their named time
+/// zones if `source` has any.
 ///
 /// # Errors
 /// A statement fails.
-pub async fn copy_time_zones(
+pub async fn copy_reference_data(
     (source, account): (&ServerAddress, &Account),
     (target, target_account): (&ServerAddress, &Account),
 ) -> Result<(), OperationError> {
     let mut loader = Source::open(target, target_account).await?;
     loader.rows("SET sql_log_bin = 1").await?;
-    dump_time_zones(source, account, &mut loader.connection).await
+    dump_reference_data(source, account, &mut loader.connection).await
 }
 
-/// Writes a script that gives a new server this one's time zones and [`variables`]. Blocks the thread.
+/// Writes a script that gives a new server this one's reference data and [`variables`]. Blocks the thread.
 pub(crate) fn write_script(
     address: &ServerAddress,
     account: &Account,
@@ -140,7 +162,7 @@ pub(crate) fn write_script(
             .map_err(|it| source.failed(it))?;
 
         let sink = &mut Script(out);
-        dump_time_zones(address, account, sink).await?;
+        dump_reference_data(address, account, sink).await?;
         for name in variables() {
             if source.rows(&format!("SHOW GLOBAL VARIABLES LIKE '{name}'")).await?.is_empty() {
                 continue;

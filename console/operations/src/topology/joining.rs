@@ -6,7 +6,7 @@ use super::{Topology, new_server, new_settings};
 use crate::{ShardView, control::schema_copy};
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_backup::server_dump::environment::copy_time_zones;
+use shardline_backup::server_dump::environment::copy_reference_data;
 use shardline_base::unix_s;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
@@ -107,7 +107,7 @@ impl Topology {
         self.refuse_same_server(&catalog, &mut target).await?;
         let account = &self.control.account;
         if request.local {
-            copy_time_zones((&source.primary, account), (&primary, account)).await?;
+            copy_reference_data((&source.primary, account), (&primary, account)).await?;
             new_settings::adopt(&mut target, &mut from).await?;
             // A session keeps the values that it began with.
             target = self.control.server(&request.name, &primary).await?;
@@ -129,7 +129,7 @@ impl Topology {
             None => new_server::prepare(&catalog, &mut target).await?,
         }
         if !request.local {
-            copy_time_zones((&source.primary, account), (&primary, account)).await?;
+            copy_reference_data((&source.primary, account), (&primary, account)).await?;
         }
         let servers = [&source.primary, &primary];
         let mut copied = schema_copy::CopiedTables::new();

@@ -12,9 +12,12 @@ use crate::{
     objects::KINDS,
     server::{Server, Sides},
 };
+use shardline_binlog::Family;
 use shardline_model::{
     import::Side,
-    result_settings::{self, ChangedSetting, LOAD_ZONES, NAMED_ZONES, ResultSettings},
+    result_settings::{
+        self, ChangedSetting, LOAD_ZONES, NAMED_ZONES, REFERENCE_SYSTEMS, ResultSettings,
+    },
     session_defaults::SYNTAX_MODES,
     sql::quote_identifier,
 };
@@ -63,6 +66,10 @@ async fn variables(server: &mut Server) -> Result<Variables> {
         zones => zones,
     };
     all.extend(zones?.into_iter().map(|[name, value]| (name, value)));
+    if server.family() == Family::Mysql {
+        let systems = server.texts(&result_settings::reference_systems_sql()).await?;
+        all.extend(systems.into_iter().map(|[name, value]| (name, value)));
+    }
     Ok(all)
 }
 
@@ -145,7 +152,7 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
 fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, report: &mut Report) {
     let uses_system_zone = own.get("time_zone").is_some_and(|it| it == "SYSTEM");
     let names = [
-        &[NAMED_ZONES][..],
+        &[NAMED_ZONES, REFERENCE_SYSTEMS][..],
         &result_settings::MODES,
         &BEHAVIOR,
         &result_settings::DYNAMIC,
@@ -179,6 +186,13 @@ fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, rep
                     message,
                     format!("Run on each shard's primary: {LOAD_ZONES}"),
                 );
+            }
+            REFERENCE_SYSTEMS => {
+                let message = format!(
+                    "{message} A geometry whose system is missing reads with swapped axes, or fails."
+                );
+                let fix = "Run CREATE SPATIAL REFERENCE SYSTEM for them on the primary of each shard and compute node.";
+                report.add(Obstacle, "settings", message, fix);
             }
             _ if result_settings::STATIC.contains(&name) => {
                 report.add(
