@@ -68,10 +68,10 @@ pub const USER_REFERENCE_SYSTEMS: &str = "FROM information_schema.st_spatial_ref
      AND NOT (organization <=> 'EPSG' AND organization_coordsys_id <=> srs_id \
      AND (srs_id <= 32767 OR srs_id BETWEEN 60000000 AND 69999999))";
 
-/// Selects that setting's name and value, on MySQL.
+/// Selects that setting's name and value, on MySQL. Each id has a checksum of its definition.
 pub fn reference_systems_sql() -> String {
     format!(
-        "SELECT '{REFERENCE_SYSTEMS}', IFNULL(GROUP_CONCAT(srs_id ORDER BY srs_id), '') {USER_REFERENCE_SYSTEMS}"
+        "SELECT '{REFERENCE_SYSTEMS}', IFNULL(GROUP_CONCAT(srs_id, ':', HEX(CRC32(definition)) ORDER BY srs_id), '') {USER_REFERENCE_SYSTEMS}"
     )
 }
 

@@ -5,6 +5,7 @@
 
 mod databases;
 mod definitions;
+mod reference_systems;
 mod row_contents;
 
 use crate::{
@@ -82,6 +83,7 @@ impl Link {
         {
             return Err(ImportError::Blocked(reason.join("; ")));
         }
+        self.refuse_missing_reference_systems().await?;
         // A statement that raises suspicion must not be found only during the verification.
         self.catch_up(tracker).await?;
         self.sync_objects(tracker).await?;

@@ -113,7 +113,7 @@ async fn dump_reference_systems(
 ) -> Result<(), OperationError> {
     let sql = format!(
         "SELECT '' FROM DUAL WHERE 0 /*!80011 UNION ALL SELECT CONCAT(\
-         'CREATE SPATIAL REFERENCE SYSTEM IF NOT EXISTS ', srs_id, ' NAME ', QUOTE(srs_name), \
+         'CREATE OR REPLACE SPATIAL REFERENCE SYSTEM ', srs_id, ' NAME ', QUOTE(srs_name), \
          ' DEFINITION ', QUOTE(definition), \
          IFNULL(CONCAT(' ORGANIZATION ', QUOTE(organization), ' IDENTIFIED BY ', organization_coordsys_id), ''), \
          IF(description IS NULL, '', CONCAT(' DESCRIPTION ', QUOTE(description)))) {} */",
