@@ -6,7 +6,7 @@ use crate::{
     id::TableId,
     key::{CollatedType, KeyType},
     sql::quote_identifier,
-    version::Since,
+    version::{Requires, Since},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -50,10 +50,18 @@ pub enum IndexPart {
     Digest(u32),
     /// A text that identifies the value, for types that have no fixed placement.
     Text,
+    /// This many leading characters without trailing spaces, for `CHAR` with a NO PAD collation. A
+    /// server pads such a prefix, so that the spaces do not count.
+    TrimmedPrefix(Requires<11>, u32),
 }
 
 /// The longest string that a global index stores itself, in characters.
 const STORED_CHARS_MAX: u32 = 768;
+
+/// Whether the collation ignores trailing spaces.
+fn pads(collation: &str) -> bool {
+    !collation.contains("nopad") && !collation.contains("_0900_")
+}
 
 impl IndexPart {
     /// Chooses the form for a key part with a prefix length, or 0 for the whole column.
@@ -62,6 +70,9 @@ impl IndexPart {
         let is_string = ["char", "binary", "text", "blob"].iter().any(|end| kind.ends_with(end));
         match KeyType::of_column(column) {
             _ if prefix > STORED_CHARS_MAX => Self::Digest(prefix),
+            _ if prefix > 0 && kind == "char" && !column.collation.as_deref().is_none_or(pads) => {
+                Self::TrimmedPrefix(Requires, prefix)
+            }
             _ if prefix > 0 => Self::Prefix(prefix),
             Ok(KeyType::Enum(..) | KeyType::Timestamp(_)) => Self::Text,
             Ok(
@@ -81,7 +92,7 @@ impl IndexPart {
     /// Returns the declared prefix length, or 0.
     pub fn prefix(self) -> u32 {
         match self {
-            Self::Prefix(length) | Self::Digest(length) => length,
+            Self::Prefix(length) | Self::TrimmedPrefix(_, length) | Self::Digest(length) => length,
             Self::Whole | Self::Text => 0,
         }
     }
@@ -95,6 +106,7 @@ impl IndexPart {
                 (format!("varchar({length})"), collation)
             }
             Self::Prefix(length) => (format!("varbinary({length})"), None),
+            Self::TrimmedPrefix(_, length) => (format!("varchar({length})"), collation),
             Self::Digest(_) => ("binary(32)".to_owned(), None),
             Self::Text if column.type_name() == "enum" => ("varchar(255)".to_owned(), collation),
             Self::Text => ("varbinary(80)".to_owned(), None),
@@ -107,10 +119,8 @@ impl IndexPart {
             0 => value.to_owned(),
             length => format!("LEFT({value}, {length})"),
         };
-        let pads = |name: &str| !name.contains("nopad") && !name.contains("_0900_");
         match (self, column.collation.as_deref(), column.type_name()) {
-            // A server pads the prefix of a CHAR value, so trailing spaces count in no collation.
-            (Self::Prefix(_), Some(name), "char") if !pads(name) => format!("RTRIM({cut})"),
+            (Self::TrimmedPrefix(..), ..) => format!("RTRIM({cut})"),
             (Self::Whole | Self::Prefix(_), ..) => cut,
             (Self::Digest(_), None, _) => format!("UNHEX(SHA2({cut}, 256))"),
             (Self::Digest(_), Some(name), _) => {

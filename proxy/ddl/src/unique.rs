@@ -68,7 +68,9 @@ pub fn plain_line(index: &GlobalIndex, declared: Option<&str>) -> String {
     }
     let parts = index.columns.iter().enumerate().map(|(at, name)| match index.part(at) {
         IndexPart::Digest(_) => format!("{}({LOOKUP_PREFIX})", quote_identifier(name)),
-        IndexPart::Prefix(length) => format!("{}({length})", quote_identifier(name)),
+        IndexPart::Prefix(length) | IndexPart::TrimmedPrefix(_, length) => {
+            format!("{}({length})", quote_identifier(name))
+        }
         IndexPart::Whole | IndexPart::Text => quote_identifier(name),
     });
     format!("KEY {} ({})", quote_identifier(&index.name), parts.collect::<Vec<_>>().join(","))
