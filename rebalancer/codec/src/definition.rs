@@ -2,6 +2,7 @@
 //! utf8mb3, and rounds `FLOAT`, so those that may have changed are read from the column itself.
 
 mod constant_defaults;
+mod database_calls;
 mod defaults;
 mod shown;
 
@@ -9,14 +10,19 @@ pub use constant_defaults::stored_default_clauses;
 pub use defaults::keeping_defaults;
 
 use crate::{
-    ColumnCodec, Query, ReadError,
+    ColumnCodec, Endpoint, Query, ReadError, SESSION,
     query::{Row, bytes, text},
 };
 use constant_defaults::changed_defaults;
 use data_encoding::HEXLOWER;
+use database_calls::with_database_calls;
 use defaults::{evaluate, have_defaults, unrounded_default};
-use shardline_binlog::{literal, undo::Generated};
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_binlog::{Family, literal, undo::Generated};
+use shardline_model::{
+    session_defaults::is_proxy,
+    sql::{quote_identifier, quote_qualified},
+};
+use shardline_mysql::connection::{self, Connection};
 use shardline_syntax::ddl::{Column, ShownTable};
 use shardline_value::{is_ascii, is_utf8};
 use shown::PrintedTable;
@@ -144,7 +150,8 @@ impl<Q: Query> Reader<'_, Q> {
     async fn show(&mut self) -> Result<PrintedTable, ReadError<Q::Error>> {
         let rows = self.query(format!("SHOW CREATE TABLE {}", self.table)).await?;
         let sql = rows.first().map(|row| bytes(row, 1).to_vec()).unwrap_or_default();
-        PrintedTable::parse(sql).map_err(|error| self.inexact(error))
+        let shown = PrintedTable::parse(sql).map_err(|error| self.inexact(error))?;
+        with_database_calls(self.server, (self.database, self.name), shown).await
     }
 
     fn text(&self, shown: &PrintedTable) -> Result<String, ReadError<Q::Error>> {
@@ -344,6 +351,20 @@ impl<Q: Query> Reader<'_, Q> {
     fn inexact(&self, reason: impl ToString) -> ReadError<Q::Error> {
         ReadError::Inexact { table: self.table.clone(), reason: reason.to_string() }
     }
+}
+
+/// Opens another session, in `database`. `None` unless the server is MariaDB itself.
+async fn direct_connection(
+    endpoint: &Endpoint,
+    database: &str,
+) -> Result<Option<Connection>, connection::Error> {
+    let mut connection = Connection::open(endpoint).await?;
+    if connection.family() != Family::Mariadb || is_proxy(connection.version()) {
+        return Ok(None);
+    }
+    let database = quote_identifier(database);
+    connection.one(&format!("{SESSION}, character_set_results = binary; USE {database}")).await?;
+    Ok(Some(connection))
 }
 
 /// The primary key of a table from [`create_probe`].

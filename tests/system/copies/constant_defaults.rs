@@ -104,6 +104,60 @@ mod slow {
         Ok(())
     }
 
+    /// Makes each shard open the table in a session without a default database.
+    async fn open_without_database(cluster: &UpCluster, shards: &[&str]) -> Result<()> {
+        for shard in shards {
+            let open = ["FLUSH LOCAL TABLES", "SELECT * FROM d.t"];
+            sql::run(&mut cluster.connect_shard(shard).await?, &open).await?;
+        }
+        Ok(())
+    }
+
+    async fn assert_calls_kept(cluster: &UpCluster, shards: &[&str]) -> Result<()> {
+        let stored = "SELECT column_default FROM information_schema.columns \
+            WHERE table_schema = 'd' AND table_name = 't' AND column_name = 'origin'";
+        for shard in shards {
+            let mut server = cluster.connect_shard(shard).await?;
+            sql::run(&mut server, &["USE d"]).await?;
+            let found = sql::value(&mut server, stored).await?;
+            ensure!(found == "concat(database(),ifnull(`s`,NULL))", "{shard}: {found}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_copies_keep_a_call_of_database_that_is_printed_as_null() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let setup = [
+            "CREATE DATABASE d CHARSET utf8mb4",
+            "USE d",
+            "CREATE TABLE t (id INT PRIMARY KEY, s VARCHAR(9), KEY (s), \
+             origin VARCHAR(99) DEFAULT (CONCAT(DATABASE(), IFNULL(s, NULL)))) SHARD BY HASH (id)",
+            "INSERT INTO t (id, s) VALUES (1, 'a'), (2, 'b'), (3, 'c')",
+        ];
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &setup).await?;
+        let shards = ["s1", "s2", "s3"];
+
+        open_without_database(&cluster, &shards[..2]).await?;
+        ends_with(&cluster, 0, &["shard", "add", "s3", "--local"]).await?;
+        let rebalance = ["rebalance", "start", "--all", "--until", "finished", "--yes"];
+        ends_with(&cluster, 0, &rebalance).await?;
+        assert_calls_kept(&cluster, &shards).await.context("moved")?;
+
+        open_without_database(&cluster, &shards[..1]).await?;
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await?;
+
+        open_without_database(&cluster, &shards).await?;
+        let id = back_up(&cluster, &[]).await?;
+        restore(&cluster, &[&id, "--overwrite"], &[]).await?;
+        assert_calls_kept(&cluster, &shards).await.context("restored")?;
+
+        open_without_database(&cluster, &shards).await?;
+        sql::run(&mut client, &["ALTER TABLE t SHARD BY HASH (s)"]).await?;
+        assert_calls_kept(&cluster, &shards).await.context("resharded")
+    }
+
     /// Runs an ALTER that is refused at first, with the clauses that the refusals show.
     async fn run_with_remedy(client: &mut Conn, alter: &str) -> Result<()> {
         let mut statement = alter.to_owned();

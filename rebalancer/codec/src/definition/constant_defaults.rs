@@ -3,16 +3,12 @@
 //! `DEFAULT(column)` computes it again, and overwrites the open table's value. Only `COM_FIELD_LIST`
 //! shows the stored one.
 
-use super::{PROBE_KEY, shown::PrintedTable, string_literal};
+use super::{PROBE_KEY, direct_connection, shown::PrintedTable, string_literal};
 use crate::{
-    Query, ReadError, SESSION,
+    Query, ReadError,
     query::{Row, bytes, text},
 };
-use shardline_binlog::Family;
-use shardline_model::{
-    session_defaults::is_proxy,
-    sql::{quote_identifier, quote_qualified},
-};
+use shardline_model::sql::{quote_identifier, quote_qualified};
 use shardline_mysql::connection::{Connection, Error};
 use shardline_syntax::ddl::set_default;
 use std::ops::Range;
@@ -53,20 +49,14 @@ pub(super) async fn changed_defaults<Q: Query>(
     shown: &PrintedTable,
 ) -> Result<Vec<ChangedDefault>, ReadError<Q::Error>> {
     let has_any = shown.columns.iter().any(|it| it.constant_default(&shown.sql).is_some());
-    // Another connection does not see a temporary table.
-    let is_wanted = has_any && !shown.sql.starts_with(b"CREATE TEMPORARY ");
+    let is_wanted = has_any && !shown.is_temporary();
     let Some(endpoint) = is_wanted.then(|| server.endpoint()).flatten() else {
         return Ok(Vec::new());
     };
     let read = async {
-        let mut connection = Connection::open(&endpoint).await?;
-        if connection.family() != Family::Mariadb || is_proxy(connection.version()) {
+        let Some(mut connection) = direct_connection(&endpoint, database).await? else {
             return Ok(Vec::new());
-        }
-        let database = quote_identifier(database);
-        connection
-            .one(&format!("{SESSION}, character_set_results = binary; USE {database}"))
-            .await?;
+        };
         let changed = compare(&mut connection, table, shown).await;
         connection.quit();
         changed

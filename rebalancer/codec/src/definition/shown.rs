@@ -31,6 +31,11 @@ impl PrintedTable {
         Ok(Self { sql, columns, edits })
     }
 
+    /// Whether other sessions do not see the table.
+    pub(super) fn is_temporary(&self) -> bool {
+        self.sql.starts_with(b"CREATE TEMPORARY ")
+    }
+
     /// Whether the expression of another column reads this one.
     pub(super) fn is_read(&self, name: &str) -> bool {
         let name = name.to_lowercase();
