@@ -131,4 +131,32 @@ mod slow {
         );
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_resumes_a_table_with_a_global_prefix_key() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "5", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let rows = Vec::from_iter((0..3_000).map(|id| format!("({id}, '{id:05}')"))).join(",");
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t (id INT PRIMARY KEY, ref BINARY(8), UNIQUE (ref(5))) SHARD BY HASH (id)",
+            &format!("INSERT INTO d.t VALUES {rows}"),
+            "CREATE TABLE d.first (id INT PRIMARY KEY)",
+        ];
+        sql::run(&mut client, &setup).await?;
+        for batch in 0..150 {
+            let rows = Vec::from_iter((0..5_000).map(|id| format!("({})", batch * 5_000 + id)));
+            sql::run(&mut client, &[format!("INSERT INTO d.first VALUES {}", rows.join(","))])
+                .await?;
+        }
+        let before = checksums(&mut client, "d").await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore = ["restore", "start", backup["id"].as_str().context("no id")?, "--yes"];
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+
+        cancel(&cluster, &restore, "status", "loading rows", 1).await?;
+        ends_with(&cluster, 0, &restore).await?;
+        ensure!(checksums(&mut client, "d").await? == before);
+        ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
+    }
 }

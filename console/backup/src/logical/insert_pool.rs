@@ -28,6 +28,9 @@ pub(super) struct Insert {
     pub(super) rows: u64,
     /// Those of its table.
     pub(super) warnings: Arc<LoadWarnings>,
+    /// Held while it runs. `INSERT IGNORE` locks the gaps of a global index before it writes there, so
+    /// that two such statements would deadlock on every attempt.
+    pub(super) turn: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// A bounded set of sessions on a proxy.
@@ -88,6 +91,10 @@ impl Sink for InsertPool {
         insert: Insert,
         _: &mut VecDeque<Insert>,
     ) -> Result<(), OperationError> {
+        let _turn = match &insert.turn {
+            Some(turn) => Some(turn.lock().await),
+            None => None,
+        };
         let _permit = self.permits.acquire().await;
         self.progress.check()?;
         let idle = self.idle.lock().pop();

@@ -45,6 +45,8 @@ pub(super) struct TableLoad {
     /// Whether such a value has become NULL.
     pub(super) has_lost_empty_geometry: AtomicBool,
     pub(super) warnings: Arc<LoadWarnings>,
+    /// See [`Insert::turn`]; `None` without a global index.
+    pub(super) turn: Option<Arc<tokio::sync::Mutex<()>>>,
 }
 
 impl TableLoad {
@@ -263,7 +265,9 @@ impl<'a> FileWriter<'a> {
             &self.table.entry.name,
         );
         let warnings = self.table.warnings.clone();
-        let insert = Insert { table, settings: self.settings.clone(), warnings, ..insert };
+        let turn =
+            self.table.turn.clone().filter(|_| self.table.insert.starts_with("INSERT IGNORE"));
+        let insert = Insert { table, settings: self.settings.clone(), warnings, turn, ..insert };
         self.applier.send(owner.map_or(0, |shard| shard.0 as usize), insert).await;
         if is_long || self.applier.has_failed() { self.applier.wait().await } else { Ok(()) }
     }

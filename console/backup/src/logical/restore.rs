@@ -542,6 +542,7 @@ async fn prepare_tables(
             spatial: spatial.map(|(at, it)| (at, it.nullable)).collect(),
             has_lost_empty_geometry: false.into(),
             warnings: Arc::default(),
+            turn: catalog.global_indexes_of(table.id).next().map(|_| Arc::default()),
         };
         if load.spatial.values().any(|is_nullable| !is_nullable) {
             load.ignore_errors();
