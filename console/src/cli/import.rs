@@ -58,8 +58,7 @@ pub(super) async fn run(verb: &ImportVerb) -> Result<(), Failure> {
                     format!("{rows} rows or definitions differ"),
                 )
                 .hint(if *repair {
-                    "the other side cannot store these values; change them, or switch with --force"
-                        .to_owned()
+                    format!("they differ after the repair too; `shardline import status {}` names them. Stop direct writes to the following side, and change values that it cannot store", view.id)
                 } else {
                     format!("run `shardline import verify {} --repair`", view.id)
                 })),
