@@ -90,7 +90,7 @@ pub async fn test_restore(
             if let Err(error) =
                 copy_reference_data(*source, (&shard.primary, &target.account)).await
             {
-                tracing::warn!(%error, "cannot copy the time zones to the temporary cluster");
+                tracing::warn!(%error, "cannot copy the time zones and spatial reference systems to the temporary cluster");
             }
         }
         // The events stay disabled, or they would change the rows.

@@ -39,6 +39,7 @@ pub mod predicate;
 pub mod privileges;
 pub mod record;
 pub mod recycle;
+pub mod reference_systems;
 pub mod renames;
 pub mod replay;
 pub mod reserved_names;

@@ -1,6 +1,7 @@
 //! The server settings on which the results of the same statements, views and triggers depend. A copy
 //! onto a server with other ones behaves differently, although its rows and definitions are equal.
 
+use crate::reference_systems;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -60,21 +61,6 @@ pub const COMMON_ZONES_SQL: &str = "SELECT 'named time zones', IF(COALESCE(\
      IS NULL, 'missing', 'loaded')";
 /// What loads them.
 pub const LOAD_ZONES: &str = "mariadb-tzinfo-to-sql /usr/share/zoneinfo | mariadb mysql";
-/// The name of the setting that lists MySQL's user-defined spatial reference systems. Without its system, a
-/// geometry is read with swapped axes, or not at all.
-pub const REFERENCE_SYSTEMS: &str = "user-defined spatial reference systems";
-/// The `FROM` and `WHERE` clauses for those. The built-in ones have EPSG's ids in the reserved ranges.
-pub const USER_REFERENCE_SYSTEMS: &str = "FROM information_schema.st_spatial_reference_systems WHERE srs_id <> 0 \
-     AND NOT (organization <=> 'EPSG' AND organization_coordsys_id <=> srs_id \
-     AND (srs_id <= 32767 OR srs_id BETWEEN 60000000 AND 69999999))";
-
-/// Selects that setting's name and value, on MySQL. Each id has a checksum of its definition.
-pub fn reference_systems_sql() -> String {
-    format!(
-        "SELECT '{REFERENCE_SYSTEMS}', IFNULL(GROUP_CONCAT(srs_id, ':', HEX(CRC32(definition)) ORDER BY srs_id), '') {USER_REFERENCE_SYSTEMS}"
-    )
-}
-
 /// Selects the default time zone as a setting, by its offsets in both halves of a year.
 pub const UTC_OFFSETS_SQL: &str = "SELECT 'UTC offsets in minutes', CONCAT_WS(', ', \
      TIMESTAMPDIFF(MINUTE, '2025-01-15', CONVERT_TZ('2025-01-15', '+00:00', @@global.time_zone)), \
@@ -131,9 +117,7 @@ impl ResultSettings {
             let new = copy.0.get(name)?;
             let is_changed = match name.as_str() {
                 NAMED_ZONES => old == LOADED && new != LOADED,
-                REFERENCE_SYSTEMS => {
-                    old.split_terminator(',').any(|id| new.split(',').all(|it| it != id))
-                }
+                reference_systems::SETTING => !reference_systems::missing(old, new).is_empty(),
                 _ => old != new,
             };
             is_changed.then_some(ChangedSetting { name, old, new })

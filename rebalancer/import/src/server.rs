@@ -35,6 +35,8 @@ pub(crate) struct Address {
     pub(crate) endpoint: Endpoint,
     /// A database server with the same tables: for the cluster, one of its shards.
     pub(crate) direct: Endpoint,
+    /// Every database server that takes its rows.
+    pub(crate) servers: Vec<Endpoint>,
     /// What errors call it.
     pub(crate) name: String,
     pub(crate) side: Side,
@@ -76,8 +78,16 @@ impl Importer {
         let shard =
             shard.ok_or_else(|| ImportError::Blocked("the cluster has no shards".into()))?;
         let direct = endpoint(&shard.primary, &self.account);
+        let shards = catalog.shards.values().filter(|shard| !catalog.is_joining(shard.id));
+        let servers = shards.map(|shard| endpoint(&shard.primary, &self.account)).collect();
         let endpoint = self.host.own_proxy().ok_or_else(|| ImportError::Blocked(missing.into()))?;
-        Ok(Address { endpoint, direct, name: "the cluster".to_owned(), side: Side::Cluster })
+        Ok(Address {
+            endpoint,
+            direct,
+            servers,
+            name: "the cluster".to_owned(),
+            side: Side::Cluster,
+        })
     }
 
     pub(crate) fn source_address(&self, login: &SourceLogin) -> Result<Address> {
@@ -94,6 +104,7 @@ impl Importer {
         endpoint.options.ask_public_key = true;
         Ok(Address {
             direct: endpoint.clone(),
+            servers: vec![endpoint.clone()],
             endpoint,
             name: format!("{}:{}", login.host, login.port),
             side: Side::Source,

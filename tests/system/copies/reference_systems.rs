@@ -56,6 +56,14 @@ mod slow {
         let original = sql::rows(&mut cluster.connect_shard("s1").await?, all).await?;
         assert_eq!(sql::rows(&mut cluster.connect_shard("s2").await?, all).await?, original);
 
+        // Only the second primary lacks it.
+        let later = CREATE.replace("910000 NAME 'bank", "910001 NAME 'later");
+        sql::run(&mut shard, &[later]).await?;
+        let (code, report, _) = import.output(&format!("check {from}")).await?;
+        ensure!(code != Some(0) && report.contains("910001:"), "{report}");
+        let inspected = json(&cluster, &["inspect", "run"]).await?.to_string();
+        ensure!(inspected.contains("SPATIAL REFERENCE SYSTEM 910001"), "{inspected}");
+
         let place = cluster.dir().join("kept").display().to_string();
         let backup = json(&cluster, &["backup", "create", "--to", &place]).await?;
         let (id, other) =

@@ -11,11 +11,13 @@ use shardline_codec::{
     other_family,
     stopwords::Stopwords,
 };
+use shardline_model::id::ShardId;
+use shardline_model::reference_systems::ReferenceSystems;
 use shardline_model::result_settings::{
-    ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL, reference_systems_sql,
+    ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
 };
 use shardline_model::sql::quote_identifier;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
      with that version's character_set_collations";
@@ -106,15 +108,22 @@ pub(super) async fn default_collations(
     Ok(DefaultCollations::of_rows(&server.texts(&DefaultCollations::query()).await?))
 }
 
+/// Reads the first server's variables, and the reference systems of all, of which `pick` makes a setting.
 pub(super) async fn result_settings(
-    server: &mut Session,
+    servers: &mut BTreeMap<ShardId, Session>,
+    pick: fn(&ReferenceSystems) -> [String; 2],
 ) -> Result<ResultSettings, OperationError> {
+    let Some(first) = servers.values_mut().next() else { return Ok(ResultSettings::default()) };
     let mut rows = Vec::new();
     for query in [&ResultSettings::query(), NAMED_ZONES_SQL, UTC_OFFSETS_SQL] {
-        rows.extend(server.texts(query).await?);
+        rows.extend(first.texts(query).await?);
     }
-    if !server.is_mariadb().await? {
-        rows.extend(server.texts(&reference_systems_sql()).await?);
+    if !first.is_mariadb().await? {
+        let mut systems = ReferenceSystems::default();
+        for server in servers.values_mut() {
+            systems.add(server.texts(&ReferenceSystems::query()).await?);
+        }
+        rows.push(pick(&systems).into());
     }
     Ok(ResultSettings::of_rows(rows))
 }
@@ -151,10 +160,16 @@ impl ChangedObjects {
     /// # Errors
     /// A shard is unreachable.
     pub async fn find(manifest: &Manifest, target: &Target) -> Result<Self, OperationError> {
-        let mut server = target.server(&target.catalog().await?, None).await?;
+        let catalog = target.catalog().await?;
+        let mut servers = target.servers(&catalog).await?;
+        let own = result_settings(&mut servers, ReferenceSystems::on_every_server).await?;
+        for server in servers.into_values() {
+            server.close().await;
+        }
+
+        let mut server = target.server(&catalog, None).await?;
         let changed = manifest.default_collations.changes(&default_collations(&mut server).await?);
         let hidden = hidden_functions(&mut server, manifest).await?;
-        let own = result_settings(&mut server).await?;
         let is_mariadb = server.is_mariadb().await?;
         let is_same_family = is_mariadb == manifest.is_mariadb;
         let unknown = unknown_collations(&mut server, manifest).await;

@@ -19,6 +19,7 @@ use super::{
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_meta_client::MetaClient;
+use shardline_model::reference_systems::ReferenceSystems;
 use shardline_model::{catalog::Catalog, sql::quote_identifier, version::ClusterVersion};
 use shardline_replicate::key::KeyRange;
 use std::{
@@ -88,10 +89,11 @@ pub async fn take(
     let mut servers = source.servers(&catalog).await?;
     manifest.tables = tables::read(source, &mut servers, &catalog, &manifest).await?;
     manifest.definitions = definitions::read(&mut servers, &catalog, &manifest).await?;
+    manifest.result_settings =
+        result_settings(&mut servers, ReferenceSystems::on_any_server).await?;
     if let Some(server) = servers.values_mut().next() {
         manifest.is_mariadb = server.is_mariadb().await?;
         manifest.default_collations = default_collations(server).await?;
-        manifest.result_settings = result_settings(server).await?;
         manifest.hidden_functions = hidden_functions(server, &manifest).await?;
     }
     for server in servers.into_values() {

@@ -117,11 +117,14 @@ async fn dump_reference_systems(
          ' DEFINITION ', QUOTE(definition), \
          IFNULL(CONCAT(' ORGANIZATION ', QUOTE(organization), ' IDENTIFIED BY ', organization_coordsys_id), ''), \
          IF(description IS NULL, '', CONCAT(' DESCRIPTION ', QUOTE(description)))) {} */",
-        result_settings::USER_REFERENCE_SYSTEMS
+        shardline_model::reference_systems::USER_DEFINED
     );
-    for row in source.rows(&sql).await? {
-        let [create] = texts(&row);
+    let rows = source.rows(&sql).await?;
+    if !rows.is_empty() {
         sink.execute(format!("{}, autocommit = 1", shardline_codec::SESSION).as_bytes()).await?;
+    }
+    for row in rows {
+        let [create] = texts(&row);
         sink.execute(create.as_bytes()).await?;
     }
     Ok(())

@@ -15,6 +15,7 @@ use shardline_config::{SharedSettings, planner::confirmations::unconfirmed_table
 use shardline_meta_client::{IncarnationState, rpc::ClusterStatus};
 use shardline_model::catalog::{Catalog, ServerAddress, ShardStatus, Table, TableKind};
 use shardline_model::differing_replicas::differs;
+use shardline_model::reference_systems::ReferenceSystems;
 use shardline_model::result_settings::{NAMED_ZONES_SQL, ResultSettings};
 use shardline_monitor::inspection::{
     certificate,
@@ -197,6 +198,11 @@ impl Monitoring {
         facts.disk = disk(&mut server, address, facts).await;
         if depth == FactDepth::Whole {
             super::schema_facts::ask(&mut server, facts).await?;
+            if facts.variable("version").is_some_and(|it| !it.contains("MariaDB")) {
+                let mut systems = ReferenceSystems::default();
+                systems.add(server.texts(&ReferenceSystems::query()).await?);
+                facts.variables.extend([systems.on_any_server().into()]);
+            }
         }
         if depth == FactDepth::Whole || facts.replication.is_some() {
             let catalog = self.control.catalog();

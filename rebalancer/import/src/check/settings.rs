@@ -12,12 +12,10 @@ use crate::{
     objects::KINDS,
     server::{Server, Sides},
 };
-use shardline_binlog::Family;
 use shardline_model::{
     import::Side,
-    result_settings::{
-        self, ChangedSetting, LOAD_ZONES, NAMED_ZONES, REFERENCE_SYSTEMS, ResultSettings,
-    },
+    reference_systems,
+    result_settings::{self, ChangedSetting, LOAD_ZONES, NAMED_ZONES, ResultSettings},
     session_defaults::SYNTAX_MODES,
     sql::quote_identifier,
 };
@@ -66,10 +64,6 @@ async fn variables(server: &mut Server) -> Result<Variables> {
         zones => zones,
     };
     all.extend(zones?.into_iter().map(|[name, value]| (name, value)));
-    if server.family() == Family::Mysql {
-        let systems = server.texts(&result_settings::reference_systems_sql()).await?;
-        all.extend(systems.into_iter().map(|[name, value]| (name, value)));
-    }
     Ok(all)
 }
 
@@ -80,7 +74,12 @@ pub(super) async fn check(
     settings: &Settings,
     checked: &mut Checked,
 ) -> Result<bool> {
-    let (own, report) = (variables(source).await?, &mut checked.report);
+    let (mut own, mut shards) = (variables(source).await?, variables(cluster).await?);
+    if source.has_reference_systems() && cluster.has_reference_systems() {
+        own.extend([sides.source.reference_systems().await?.on_any_server().into()]);
+        shards.extend([sides.cluster.reference_systems().await?.on_every_server().into()]);
+    }
+    let report = &mut checked.report;
     let get = |name: &str| own.get(name).map(String::as_str);
     get("version").unwrap_or_default().clone_into(&mut report.version);
     if let Some(reason) = unsupported_server(&report.version, get("binlog_storage_engine")) {
@@ -89,7 +88,7 @@ pub(super) async fn check(
         report.add(Obstacle, "version", format!("The source is not supported: {reason}."), fix);
         return Ok(false);
     }
-    check_variables(&own, &variables(cluster).await?, settings, report);
+    check_variables(&own, &shards, settings, report);
     if get("log_bin") == Some("ON") {
         check_stream(sides, source, settings, report).await?;
     }
@@ -152,7 +151,7 @@ fn check_variables(own: &Variables, cluster: &Variables, settings: &Settings, re
 fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, report: &mut Report) {
     let uses_system_zone = own.get("time_zone").is_some_and(|it| it == "SYSTEM");
     let names = [
-        &[NAMED_ZONES, REFERENCE_SYSTEMS][..],
+        &[NAMED_ZONES, reference_systems::SETTING][..],
         &result_settings::MODES,
         &BEHAVIOR,
         &result_settings::DYNAMIC,
@@ -187,11 +186,11 @@ fn check_behavior(own: &Variables, cluster: &Variables, settings: &Settings, rep
                     format!("Run on each shard's primary: {LOAD_ZONES}"),
                 );
             }
-            REFERENCE_SYSTEMS => {
+            reference_systems::SETTING => {
                 let message = format!(
                     "{message} A geometry whose system is missing reads with swapped axes, or fails."
                 );
-                let fix = "Run CREATE SPATIAL REFERENCE SYSTEM for them on the primary of each shard and compute node.";
+                let fix = "Run CREATE OR REPLACE SPATIAL REFERENCE SYSTEM for them on the primary of each shard and compute node.";
                 report.add(Obstacle, "settings", message, fix);
             }
             _ if result_settings::STATIC.contains(&name) => {

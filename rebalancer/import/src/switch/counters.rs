@@ -78,6 +78,7 @@ impl Counters {
         if let Some(own) = catalog.shards.get(&shard).filter(|_| !self.0.contains_key(&shard)) {
             let endpoint = endpoint(&own.primary, &tracker.importer.account);
             let address = Address {
+                servers: vec![endpoint.clone()],
                 direct: endpoint.clone(),
                 endpoint,
                 name: format!("shard {}", own.name),

@@ -6,6 +6,7 @@ use crate::inspection::{
     LocalizedText, RawFinding,
     facts::ServerFacts,
 };
+use shardline_model::reference_systems;
 use shardline_model::{
     result_settings::{DYNAMIC, LOAD_ZONES, NAMED_ZONES, STATIC},
     sql::quote_standard_string,
@@ -192,7 +193,21 @@ fn result_drift(facts: &Facts) -> Vec<RawFinding> {
             RawFinding::new(server.name(), "mysql.time_zone_name is empty", Fix::shell(LOAD_ZONES))
         }));
     }
+    findings.extend(facts.reachable_servers().filter_map(|it| missing_reference_system(facts, it)));
     findings
+}
+
+/// Reports a spatial reference system of another server that this one lacks, or defines differently.
+fn missing_reference_system(facts: &Facts, server: &ServerFacts) -> Option<RawFinding> {
+    let own = server.variable(reference_systems::SETTING)?;
+    facts.reachable_servers().find_map(|other| {
+        let missing = reference_systems::missing(other.variable(reference_systems::SETTING)?, own);
+        let (id, _) = missing.first()?.split_once(':')?;
+        let evidence = format!("SRID {} ({})", missing.join(", "), other.name());
+        let fix =
+            format!("CREATE OR REPLACE SPATIAL REFERENCE SYSTEM {id} ...  -- {}", other.name());
+        Some(RawFinding::new(server.name(), evidence, Fix::server(fix)))
+    })
 }
 
 /// Formats a value for `SET`, quoting it unless it is a number.
