@@ -159,4 +159,29 @@ mod slow {
         ensure!(checksums(&mut client, "d").await? == before);
         ends_with(&cluster, 0, &["inspect", "data", "check"]).await.map(drop)
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_a_restore_resumes_a_versioned_table_without_a_key() -> Result<()> {
+        let mut cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        let create =
+            ["CREATE DATABASE d", "CREATE TABLE d.t (id INT, v INT) WITH SYSTEM VERSIONING"];
+        sql::run(&mut client, &create).await?;
+        for batch in 0..60 {
+            let rows = Vec::from_iter((0..5_000).map(|id| format!("({}, 1)", batch * 5_000 + id)));
+            sql::run(&mut client, &[format!("INSERT INTO d.t VALUES {}", rows.join(","))]).await?;
+            sql::run(&mut client, &["UPDATE d.t SET v = v + 1 WHERE id < 9"]).await?;
+        }
+        let versions = "SELECT COUNT(*), SUM(id), SUM(v) FROM d.t FOR SYSTEM_TIME ALL";
+        let before = sql::rows(&mut client, versions).await?;
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore = ["restore", "start", backup["id"].as_str().context("no id")?];
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+
+        cancel(&cluster, &restore, "status", "loading rows", 1).await?;
+        ends_with(&cluster, 0, &restore).await?;
+        assert_eq!(sql::rows(&mut client, versions).await?, before);
+        ensure!(!cluster.process().log_text().contains("restarting the restore"));
+        Ok(())
+    }
 }

@@ -362,10 +362,8 @@ async fn loader(
         if is_resumed && loaded < entry.parts.len() {
             if entry.definition().has_primary_key() {
                 table.ignore_errors();
-            } else if !entry.history && !entry.definition().is_sequence {
-                let truncate =
-                    format!("TRUNCATE {}", quote_qualified(&entry.database, &entry.name));
-                let emptied = Session::open(&target.login).await?.run(&truncate).await;
+            } else if !entry.definition().is_sequence {
+                let emptied = empty_table(target, entry).await;
                 emptied.map_err(|error| OperationError::failed(NOT_RESUMABLE, error.message))?;
                 loaded = 0;
             }
@@ -388,6 +386,18 @@ async fn loader(
     }
     let (kept, target, progress) = (kept.clone(), target.clone(), progress.clone());
     Ok(Loader { kept, target, tables, parts: Mutex::new(parts.into()), checkpoint, progress })
+}
+
+/// Removes all rows and their history.
+async fn empty_table(target: &Target, entry: &TableEntry) -> Result<(), OperationError> {
+    let name = quote_qualified(&entry.database, &entry.name);
+    let mut session = Session::open(&target.login).await?;
+    if !entry.history {
+        return session.run(&format!("TRUNCATE {name}")).await;
+    }
+    // A system-versioned table cannot be truncated.
+    session.run(&format!("DELETE FROM {name}")).await?;
+    session.run(&format!("DELETE HISTORY FROM {name}")).await
 }
 
 async fn define(
