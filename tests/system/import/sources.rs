@@ -320,3 +320,14 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_shards_refuse_mysqls_invisible_column_without_a_default() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (_cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT INVISIBLE NOT NULL)";
+    source.run(&["CREATE DATABASE shop", create]).await?;
+    let (code, report, _) = import.output(&format!("check {}", source.arguments("shop"))).await?;
+    ensure!(code != Some(0) && report.contains("shop.t cannot be imported"), "{report}");
+    Ok(())
+}
