@@ -142,6 +142,64 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn of_overlapping_patterns_the_sources_choice_applies() -> Result<()> {
+        let is_mysql = shardline_tests::server::is_mysql();
+        let patterns = ["shop", "s%", "%", "____", "sh_p", "%hop", "sho%"];
+        let mut setup = vec!["CREATE ROLE idle".to_owned()];
+        let mut users = Vec::new();
+        for (reads, deletes) in patterns.iter().flat_map(|one| patterns.map(|other| (*one, other)))
+        {
+            // These rank equally on one of the families.
+            let is_tie = [("%hop", "____"), ("%hop", "sho%")].contains(&(reads, deletes));
+            for has_role in [false, true].into_iter().filter(|_| reads < deletes && !is_tie) {
+                let user = format!("u{}", users.len());
+                setup.extend([
+                    format!("CREATE USER {user} IDENTIFIED BY 'a'"),
+                    format!("GRANT SELECT ON `{reads}`.* TO {user}"),
+                    format!("GRANT DELETE ON `{deletes}`.* TO {user}"),
+                ]);
+                if has_role {
+                    let to = if is_mysql { "TO" } else { "FOR" };
+                    setup.push(format!("GRANT idle TO {user}"));
+                    setup.push(format!("SET DEFAULT ROLE idle {to} {user}"));
+                }
+                users.push((user, reads, deletes, has_role));
+            }
+        }
+        let (source, cluster, _) = start(&Vec::from_iter(setup.iter().map(String::as_str))).await?;
+
+        for case in users {
+            let mut outcomes = Vec::new();
+            for options in [source.server.options(), cluster.options()] {
+                let mut client = log_in(options, &case.0).await?;
+                let reads = outcome(&mut client, "SELECT * FROM secret").await?.is_ok();
+                let deletes = outcome(&mut client, "DELETE FROM secret LIMIT 0").await?.is_ok();
+                outcomes.push((reads, deletes));
+            }
+            assert_eq!(outcomes[0], outcomes[1], "{case:?}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_grant_that_reaches_another_database_of_the_cluster_is_named() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(1))?;
+        let setup = [
+            "CREATE DATABASE shop",
+            "CREATE USER wide IDENTIFIED BY 'a', narrow IDENTIFIED BY 'a'",
+            "GRANT SELECT ON `sh%`.* TO wide",
+            "GRANT SELECT ON shop.* TO narrow",
+        ];
+        source.run(&setup).await?;
+        sql::run(&mut cluster.connect().await?, &["CREATE DATABASE shares"]).await?;
+        let start = format!("start {} --accounts --yes", source.arguments("shop"));
+        let status = import.ends_with(0, &start).await?;
+        let notes = Vec::from_iter(status.lines().filter(|it| it.contains("such as shares")));
+        ensure!(matches!(notes[..], [note] if note.contains("wide")), "{status}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn lists_show_nothing_that_only_the_imports_account_sees() -> Result<()> {
         let setup = [
             "CREATE TABLE t (id INT PRIMARY KEY)",

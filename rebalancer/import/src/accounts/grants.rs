@@ -1,6 +1,6 @@
 //! Parses a server's `SHOW GRANTS`. No I/O.
 
-use super::patterns::{database_scope, resolve};
+use super::patterns::{PatternOrder, database_scope, resolve};
 use crate::dialect;
 use shardline_model::{
     account::AccountName,
@@ -65,6 +65,7 @@ pub(crate) struct Grants {
     pub(super) mandatory_roles: Vec<SourceName>,
     /// The privileges that the cluster does not have, each with the pattern of its databases.
     unsupported: Vec<(String, String)>,
+    pub(super) order: PatternOrder,
 }
 
 /// Whether a level includes anything of these databases.
@@ -141,7 +142,8 @@ impl Grants {
             true => own.granted.clone(),
             false => own.privileges(databases).grants(),
         });
-        Self { granted: granted.collect(), ..Self::default() }.privileges(databases)
+        let order = all.iter().map(|it| it.order).max().unwrap_or_default();
+        Self { granted: granted.collect(), order, ..Self::default() }.privileges(databases)
     }
 
     /// Whether a pattern is replaced by those of `databases` that it matches.
@@ -150,6 +152,12 @@ impl Grants {
         let mut patterns = self.granted.iter().filter(|it| matches!(it.scope, Scope::Database(_)));
         patterns
             .any(|own| !own.privileges.is_empty() && kept.iter().all(|it| it.scope != own.scope))
+    }
+
+    /// Whether a database pattern gives a privilege on one of these, although another may hide it.
+    pub(super) fn has_pattern_for(&self, databases: &[String]) -> bool {
+        let mut patterns = self.granted.iter().filter(|it| matches!(it.scope, Scope::Database(_)));
+        patterns.any(|it| !it.privileges.is_empty() && concerns(&it.scope, databases))
     }
 
     /// Makes each database's name match only itself, as with MySQL's `partial_revokes`.
@@ -173,7 +181,7 @@ impl Grants {
                 held.grant(grant);
             }
         }
-        resolve(&patterns, databases).iter().for_each(|grant| held.grant(grant));
+        resolve(&patterns, self.order, databases).iter().for_each(|grant| held.grant(grant));
         let restricted = held.everywhere() & self.revoked.iter().map(|it| it.privileges).collect();
         held.revoke(&Grant { privileges: restricted, scope: Scope::Everywhere });
         for database in databases {

@@ -16,15 +16,49 @@ fn without_escapes(pattern: &str) -> String {
     pattern.replace("\\\\", ".").replace("\\_", ".").replace("\\%", ".")
 }
 
-/// Whether all servers prefer `one`. MySQL compares where the first wildcard is, and MariaDB how
-/// many characters are literal.
+/// How a server chooses among the patterns that match a name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PatternOrder {
+    /// As MariaDB, or as MySQL without roles.
+    #[default]
+    Unknown,
+    /// The pattern that matches the fewest names.
+    Mariadb,
+    /// The one whose first wildcard comes last.
+    Mysql,
+    /// With an active role, MySQL takes a name without wildcards, or else the first in byte order.
+    MysqlWithRoles,
+}
+
+impl PatternOrder {
+    /// Whether the server prefers `one`. If it prefers neither, either may apply.
+    fn prefers(self, one: &str, other: &str) -> bool {
+        let [own, others] = [one, other].map(without_escapes);
+        match self {
+            Self::Unknown => Self::Mariadb.prefers(one, other) && Self::Mysql.prefers(one, other),
+            Self::Mariadb => {
+                let rank = |letters: &str| match letters.contains('%') {
+                    true => (false, letters.replace('%', "").chars().count()),
+                    false => (true, letters.replace('_', "").chars().count()),
+                };
+                rank(&own) > rank(&others)
+            }
+            Self::Mysql => {
+                let rank = |letters: &str| {
+                    (letters.find(['%', '_']).unwrap_or(usize::MAX), letters != "%")
+                };
+                rank(&own) > rank(&others)
+            }
+            Self::MysqlWithRoles => {
+                (one.contains(['%', '_']), one) < (other.contains(['%', '_']), other)
+            }
+        }
+    }
+}
+
+/// Whether all servers prefer the host `one`.
 pub(super) fn precedes(one: &str, other: &str) -> bool {
-    let rank = |pattern: &str| {
-        let letters = without_escapes(pattern);
-        let literal = letters.chars().filter(|it| !"%_".contains(*it)).count();
-        letters.find(['%', '_']).map_or([usize::MAX; 2], |first| [first, literal])
-    };
-    (other == "%" && one != other) || rank(one).into_iter().zip(rank(other)).all(|(a, b)| a > b)
+    PatternOrder::Unknown.prefers(one, other)
 }
 
 /// Whether a server accepts this network as a host, but lets no client match it. A cluster would.
@@ -48,8 +82,12 @@ pub(super) fn may_overlap(one: &str, other: &str) -> bool {
 
 /// Turns an account's privileges by pattern into grants that mean the same on every server, also
 /// without those that concern none of `databases`. Patterns that overlap become grants on single
-/// databases. Where servers disagree, these have what all candidates allow.
-pub(super) fn resolve(all: &BTreeMap<&str, Privileges>, databases: &[String]) -> Vec<Grant> {
+/// databases. Where `order` leaves a choice, these have what all candidates allow.
+pub(super) fn resolve(
+    all: &BTreeMap<&str, Privileges>,
+    order: PatternOrder,
+    databases: &[String],
+) -> Vec<Grant> {
     let is_kept = |own: &str| {
         !databases.iter().any(|database| pattern::matches(own, database))
             || all.keys().all(|other| *other == own || !may_overlap(own, other))
@@ -62,8 +100,9 @@ pub(super) fn resolve(all: &BTreeMap<&str, Privileges>, databases: &[String]) ->
     let single = databases.iter().filter_map(|database| {
         let matching =
             all.iter().filter(|(name, _)| pattern::matches(name, database) && !is_kept(name));
-        let first =
-            matching.clone().filter(|(own, _)| !matching.clone().any(|(it, _)| precedes(it, own)));
+        let first = matching
+            .clone()
+            .filter(|(own, _)| !matching.clone().any(|(it, _)| order.prefers(it, own)));
         let privileges = first.map(|(_, held)| *held).reduce(Privileges::intersection)?;
         Some(Grant { privileges, scope: database_scope(database) })
     });
@@ -84,9 +123,25 @@ mod tests {
             (r"my\_%", "my_b", r"USAGE ON `my\_b`.*"),
         ] {
             let all = [(reads, Privileges::SELECT), (updates, Privileges::UPDATE)].into();
-            let grants =
-                Vec::from_iter(resolve(&all, &["my_b".into()]).iter().map(Grant::to_string));
+            let grants = Vec::from_iter(
+                resolve(&all, PatternOrder::Unknown, &["my_b".into()]).iter().map(Grant::to_string),
+            );
             assert_eq!(grants.join("; "), expected);
+        }
+    }
+
+    #[test]
+    fn each_server_prefers_another_pattern() {
+        use PatternOrder::{Mariadb, Mysql, MysqlWithRoles};
+        for (one, other, expected) in [
+            ("pay_db", "pay%", [true, false, false]),
+            ("______", "pay%", [true, false, true]),
+            ("pay%", "%ay_db", [false, true, false]),
+            ("pay%", r"pay\_db", [false, false, true]),
+            ("paydb", "%", [true; 3]),
+        ] {
+            let found = [Mariadb, Mysql, MysqlWithRoles].map(|it| it.prefers(one, other));
+            assert_eq!(found, expected, "{one} before {other}");
         }
     }
 

@@ -91,7 +91,7 @@ impl Selection {
 }
 
 impl SourceAccounts {
-    fn is_role(&self, name: &SourceName) -> bool {
+    pub(super) fn is_role(&self, name: &SourceName) -> bool {
         name.host.is_empty()
             || matches!(self.logins.get(name), Some(Ok(it)) if it.admission.is_role)
     }
@@ -179,6 +179,7 @@ impl<'a> Selector<'a> {
         self.imported.contains_key(&name.key())
             || is_administrative(&held)
             || self.relevant(&held) != AccountPrivileges::default()
+            || all.iter().any(|grants| grants.has_pattern_for(self.databases()))
             || all.iter().any(|grants| !grants.unsupported(self.databases()).is_empty())
     }
 
@@ -370,10 +371,7 @@ impl<'a> Selector<'a> {
         let patterns_compete = (is_role || self.source.is_mysql)
             && self.databases().iter().any(|it| sum.on(it, None) != combined.on(it, None));
         if patterns_compete || grants.has_narrowed_pattern(self.databases()) {
-            let note = format!(
-                "The database patterns of {name} overlap, and apply only to the imported databases. Check its grants."
-            );
-            self.selection.notes.push(note);
+            self.note_overlap(name);
         }
         for (role, membership) in &grants.roles {
             if is_role && grants.mandatory_roles.contains(role) {
@@ -406,7 +404,19 @@ impl<'a> Selector<'a> {
         }
         user.rights = self.relevant(&held);
         user.rights.roles = roles;
+        let mut others = self.catalog.databases.keys().filter(|it| !self.databases().contains(it));
+        if let Some(other) = others.find(|it| !user.rights.on(it, None).is_empty()) {
+            self.selection.notes.push(format!(
+                "The grants of {name} also apply to other databases of the cluster, such as {other}."
+            ));
+        }
         self.insert(name, user);
+    }
+
+    fn note_overlap(&mut self, name: &SourceName) {
+        self.selection.notes.push(format!(
+            "The database patterns of {name} overlap, and apply only to the imported databases. Check its grants."
+        ));
     }
 
     fn insert(&mut self, name: &SourceName, mut user: User) {
@@ -422,7 +432,11 @@ impl<'a> Selector<'a> {
         let roles = self.source.grants.get(name)?.roles.iter().filter(|(_, membership)| {
             name.host.is_empty() || (self.source.is_mysql && membership.is_default)
         });
-        Some(self.sum(&self.source.active(name, roles.map(|(role, _)| role))))
+        let all = self.source.active(name, roles.map(|(role, _)| role));
+        let (sum, combined) = (self.sum(&all), Grants::combined(&all, self.databases()));
+        let patterns_compete = self.source.is_mysql
+            && self.databases().iter().any(|it| sum.on(it, None) != combined.on(it, None));
+        Some(if patterns_compete { combined } else { sum })
     }
 
     fn add_substitute(&mut self, name: &SourceName) {
@@ -464,6 +478,9 @@ impl<'a> Selector<'a> {
             user.rights.revoke(&Grant { privileges, scope: Scope::Everywhere });
             self.grant_databases(&mut user.rights, |database| held.on(database, None));
         } else if let Some(grants) = self.source.grants.get(name) {
+            if grants.has_narrowed_pattern(self.databases()) {
+                self.note_overlap(name);
+            }
             for what in grants.unsupported(self.databases()) {
                 let reason = "the cluster has no such privilege; objects of this definer that need it will fail";
                 self.selection.left_out.push((

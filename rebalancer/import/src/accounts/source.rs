@@ -2,7 +2,7 @@
 
 use super::{
     grants::{Grants, SourceName},
-    patterns::{matches_no_client, precedes},
+    patterns::{PatternOrder, matches_no_client, precedes},
 };
 use crate::{definers::NO_SUCH_GRANT, dialect, error::Result, server::Server};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
@@ -78,6 +78,13 @@ pub(super) async fn read(
             Ok(lines) => {
                 let mut grants = Grants::parse(&lines, Some(&account));
                 settings.apply(&account, &mut grants);
+                let has_roles = all.is_role(&name) || grants.roles.values().any(|it| it.is_default);
+                grants.order = match server.family() {
+                    _ if server.is_shardline() => PatternOrder::Unknown,
+                    Family::Mariadb => PatternOrder::Mariadb,
+                    Family::Mysql if has_roles => PatternOrder::MysqlWithRoles,
+                    Family::Mysql => PatternOrder::Mysql,
+                };
                 names.extend(grants.roles.keys().cloned());
                 all.grants.insert(name, grants);
             }
