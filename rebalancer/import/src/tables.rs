@@ -28,8 +28,12 @@ use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeSet;
 
 /// The errors for unknown syntax, character sets, collations, options, parsers and types, for too many
-/// digits, for a default or a key that a `TEXT` column cannot have, and for an invisible column without a default.
-const UNSUPPORTED: [u16; 11] = [1064, 1101, 1115, 1128, 1170, 1273, 1425, 1426, 1911, 4108, 4161];
+/// digits, for a default or a key that a `TEXT` column cannot have, for an invisible column without a default,
+/// and for a function or a column that an expression must not use.
+const UNSUPPORTED: [u16; 20] = [
+    1064, 1101, 1115, 1128, 1170, 1273, 1425, 1426, 1901, 1911, 3102, 3763, 3769, 3770, 3813, 3814,
+    3815, 3818, 4108, 4161,
+];
 /// The database or the table does not exist, or the name is a view's.
 pub(crate) const MISSING: [u16; 3] = [1049, 1146, 1347];
 

@@ -305,6 +305,9 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
         "CREATE TABLE shop.typed (id INT PRIMARY KEY, u UUID)",
         "CREATE TABLE shop.noted (id INT PRIMARY KEY, n TEXT DEFAULT 'x')",
         "CREATE TABLE shop.fine (id INT PRIMARY KEY, d DECIMAL(50,38))",
+        "CREATE TABLE shop.checked (id INT PRIMARY KEY, CHECK (id > 0))",
+        "CREATE TABLE shop.checked_too (id INT PRIMARY KEY, CHECK (id > 1))",
+        "CREATE TABLE shop.zoned (id INT PRIMARY KEY, n INT AS (id + CONNECTION_ID()))",
         "SET sql_mode = SIMULTANEOUS_ASSIGNMENT",
         "CREATE PROCEDURE shop.p() DO 1",
     ];
@@ -316,18 +319,25 @@ async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     ensure!(report.contains("On MySQL, shop.plain would lose the compression"), "{report}");
     ensure!(report.contains("shop.noted cannot be imported"), "{report}");
     ensure!(report.contains("shop.fine cannot be imported"), "{report}");
+    ensure!(report.contains("has a CHECK constraint named CONSTRAINT_1 too"), "{report}");
+    ensure!(report.contains("shop.zoned cannot be imported"), "{report}");
     ensure!(report.contains("shop.typed cannot be imported"), "{report}");
     ensure!(report.contains("procedure shop.p would behave differently"), "{report}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_shards_refuse_mysqls_invisible_column_without_a_default() -> Result<()> {
+async fn mariadb_shards_refuse_what_only_mysql_can_have() -> Result<()> {
     let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
-    let (source, (_cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT INVISIBLE NOT NULL)";
-    source.run(&["CREATE DATABASE shop", create]).await?;
+    let checked =
+        "CREATE TABLE shop.u (id INT PRIMARY KEY, j JSON, CHECK (JSON_SCHEMA_VALID('{}', j)))";
+    source.run(&["CREATE DATABASE shop", create, checked]).await?;
     let (code, report, _) = import.output(&format!("check {}", source.arguments("shop"))).await?;
+    // Later versions have the function.
+    let version = sql::value(&mut cluster.connect_shard("s1").await?, "SELECT VERSION()").await?;
+    ensure!(report.contains("shop.u cannot be imported") == version.starts_with("10."), "{report}");
     ensure!(code != Some(0) && report.contains("shop.t cannot be imported"), "{report}");
     Ok(())
 }

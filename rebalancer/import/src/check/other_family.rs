@@ -7,6 +7,8 @@ use super::{
 use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
 use shardline_binlog::Family;
 use shardline_codec::other_family::{DIFFERENCES, losses};
+use shardline_syntax::ddl::ShownTable;
+use std::collections::BTreeMap;
 
 const REMEDY: &str = "Change it, or use shards of the source's server family.";
 
@@ -67,6 +69,37 @@ pub(super) async fn check_table(
         report.add(Obstacle, "table", format!("{name} cannot be imported: {reason}."), REMEDY);
     }
     Ok(())
+}
+
+/// The table of each `CHECK` constraint, by its database and its name in lower case.
+#[derive(Default)]
+pub(super) struct CheckNames(BTreeMap<(String, String), Name>);
+
+impl CheckNames {
+    /// Adds a table's. MySQL needs names that are unique in the database, and MariaDB only in the table.
+    pub(super) fn add(
+        &mut self,
+        (name, create): (&Name, &str),
+        dialect: &Dialect,
+        report: &mut Report,
+    ) {
+        let table = ShownTable::parse(create);
+        for (check, _) in table.checks().filter(|_| dialect.family == Family::Mysql) {
+            let first =
+                self.0.entry((name.0.clone(), check.to_lowercase())).or_insert(name.clone());
+            if first != name {
+                let message = format!(
+                    "{name} cannot be imported: {first} has a CHECK constraint named {check} too, which MySQL forbids."
+                );
+                report.add(
+                    Obstacle,
+                    "table",
+                    message,
+                    "Drop the constraint, and add it under another name.",
+                );
+            }
+        }
+    }
 }
 
 pub(super) fn check_object(object: &Object, dialect: &Dialect, report: &mut Report) {

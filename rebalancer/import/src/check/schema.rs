@@ -80,6 +80,7 @@ pub(super) async fn check(
     let (mut shared, mut whole) = (0, 0);
     let (router, before) = (Router::new(RouterConfig::default()), Arc::new(catalog.clone()));
     sort_by_colocation(&mut tables, &router, &before);
+    let mut check_names = other_family::CheckNames::default();
     for mut table in tables {
         check_table(&mut table, dialect, report);
         let Listed { name, rows, bytes, .. } = table.listed.clone();
@@ -111,6 +112,7 @@ pub(super) async fn check(
             report_collation(&format!("table {name}"), &change, dialect, report);
         }
         other_family::check_table(cluster, (&name, &table.create), dialect, report).await?;
+        check_names.add((&name, &table.create), dialect, report);
         let declared = prepare(&table.create, (&name.0, SqlMode::default()), &router, &before);
         if let Err(reason) = &declared {
             let message = format!("{name} cannot be imported: {reason}.");
