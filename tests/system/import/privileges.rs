@@ -200,6 +200,27 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn grants_to_every_account_are_named() -> Result<()> {
+        let (setup, expected) = match shardline_tests::server::is_mysql() {
+            true => (
+                &[
+                    "CREATE ROLE r",
+                    "GRANT INSERT ON shop.* TO r",
+                    "SET GLOBAL mandatory_roles = 'r'",
+                ][..],
+                "account has mandatory_roles as its own",
+            ),
+            false => {
+                (&["GRANT INSERT ON shop.* TO PUBLIC"][..], "has the grants to PUBLIC as its own")
+            }
+        };
+        let (_source, _cluster, import) = start(setup).await?;
+        let status = import.ends_with(0, "status 1").await?;
+        ensure!(status.contains(expected), "{status}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn lists_show_nothing_that_only_the_imports_account_sees() -> Result<()> {
         let setup = [
             "CREATE TABLE t (id INT PRIMARY KEY)",

@@ -333,6 +333,22 @@ impl<'a> Selector<'a> {
             notes.push(format!("The account {name} has several passwords or plugins, and keeps only its primary one."));
         }
 
+        let public = self.source.active(&SourceName::new("PUBLIC", ""), []);
+        let mandatory = self.source.grants.values().flat_map(|it| &it.mandatory_roles);
+        for (what, grants) in [
+            ("the grants to PUBLIC", public),
+            ("mandatory_roles", self.source.inherited(mandatory)),
+        ] {
+            if self.job.settings.with_accounts
+                && self.relevant(&self.sum(&grants)) != AccountPrivileges::default()
+            {
+                notes.push(format!(
+                    "Each imported account has {what} as its own. After the cutover, grant and revoke them for \
+                     each account, also for new ones."
+                ));
+            }
+        }
+
         // A server matches the hosts of these grants against the client's, whatever its account is.
         let logins = || self.source.logins.keys();
         for name in BTreeSet::from_iter(logins().filter(is_imported).chain(definers)) {
