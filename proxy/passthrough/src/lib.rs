@@ -9,6 +9,7 @@ mod catalogs;
 pub mod definitions;
 pub mod hold;
 pub mod locks;
+pub mod metadata_locks;
 pub mod sampler;
 pub mod standby;
 pub mod triggers;

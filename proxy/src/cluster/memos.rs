@@ -59,19 +59,9 @@ impl<K, V> Default for Memo<K, V> {
 
 impl<K: Ord, V: Clone> Memo<K, V> {
     pub(crate) fn get(&self, version: SchemaVersion, key: &K) -> Option<V> {
-        self.get_within(LIFETIME, version, key)
-    }
-
-    /// Like [`Self::get`], with a shorter lifetime.
-    pub(crate) fn get_within(
-        &self,
-        lifetime: Duration,
-        version: SchemaVersion,
-        key: &K,
-    ) -> Option<V> {
         let entries = self.0.lock();
         let (known, since, value) = entries.get(key)?;
-        (*known == version && since.elapsed() < lifetime).then(|| value.clone())
+        (*known == version && since.elapsed() < LIFETIME).then(|| value.clone())
     }
 
     pub(crate) fn put(&self, version: SchemaVersion, key: K, value: V) {
@@ -113,8 +103,6 @@ pub(crate) struct Memos {
         Memo<shardline_model::id::ShardId, Arc<shardline_passthrough::triggers::TriggerEffects>>,
     /// What an import's source has under the name of a view of the copy.
     pub(crate) source_views: Memo<TableName, Option<SourceView>>,
-    /// The tables of the copy that are no views on the source either.
-    pub(crate) source_tables: Memo<TableName, ()>,
     /// Whether an import's source has a built-in function.
     pub(crate) source_built_ins: Memo<(shardline_model::id::ShardId, CallName), bool>,
     /// The estimated rows of a query.

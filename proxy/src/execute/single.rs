@@ -99,6 +99,7 @@ impl Executor {
     /// Runs a statement on one shard and forwards the response.
     pub(crate) async fn run_single(&mut self, run: SingleRun<'_>) -> Result<(), Failure> {
         self.step(|it| format!("run the statement on {}", it.shard_name(run.shard)));
+        let run = SingleRun { held: run.held || self.hides_source_transaction(run.shard), ..run };
         let access = run.access();
         // A read that loses its connection before the response starts is retried once on a fresh
         // connection. In a transaction there is no other connection to use.

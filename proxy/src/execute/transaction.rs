@@ -16,6 +16,7 @@ pub(super) mod named_lock;
 pub(crate) mod old_values;
 pub(crate) mod savepoint_names;
 mod snapshots;
+mod source_metadata_locks;
 pub(crate) mod statement_timestamp;
 mod step_savepoint;
 mod substatement;

@@ -23,6 +23,7 @@ pub(crate) mod row_by_row;
 pub(super) mod row_counts;
 pub(super) mod sample;
 pub(crate) mod self_check;
+mod source_locks;
 mod source_privileges;
 mod source_schema;
 mod time_zone_log;

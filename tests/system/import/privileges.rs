@@ -1,13 +1,16 @@
 //! While statements pass through, an account has the access that the old server gives it.
 
 use super::cluster;
-use anyhow::{Result, ensure};
-use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use anyhow::{Context, Result, ensure};
+use mysql_async::{Conn, OptsBuilder, consts::StatusFlags, prelude::Queryable};
 use shardline_tests::{
     UpCluster,
     import::{ImportCommand, Source},
     sql,
+    timing::HANG,
+    wait,
 };
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An import of `shop`, whose account can read more than its clients.
 async fn start(setup: &[&str]) -> Result<(Source, UpCluster, ImportCommand)> {
@@ -40,6 +43,20 @@ async fn outcome(client: &mut Conn, statement: &str) -> Result<Result<Vec<Vec<St
     let prepared = client.exec_drop(statement, ()).await;
     ensure!(prepared.is_ok() == rows.is_ok(), "{statement}: {rows:?}, but {prepared:?}");
     Ok(rows)
+}
+
+/// Waits until this many of the source's sessions wait for a metadata lock.
+async fn await_lock_waits(source: &Source, count: u32) -> Result<()> {
+    let waiting =
+        "SELECT COUNT(*) FROM information_schema.processlist WHERE state LIKE '%metadata lock'";
+    wait::until("the sessions wait", HANG, async || {
+        ensure!(
+            sql::value(&mut source.server.connect().await?, waiting).await?.parse::<u32>()?
+                >= count
+        );
+        Ok(())
+    })
+    .await
 }
 
 mod slow {
@@ -120,6 +137,147 @@ mod slow {
             assert_eq!(expected.is_ok(), is_allowed, "on the source: {statement}: {expected:?}");
             let found = outcome(&mut log_in(cluster.options(), user).await?, statement).await?;
             assert_eq!(found.as_ref().ok(), expected.as_ref().ok(), "{statement}: {found:?}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_statement_that_waits_for_a_schema_change_is_checked_after_it() -> Result<()> {
+        let setup = [
+            "CREATE TABLE wide (id INT PRIMARY KEY)",
+            "CREATE TABLE swapped (id INT PRIMARY KEY)",
+            "CREATE TABLE staff.pay (id INT PRIMARY KEY)",
+            "CREATE SQL SECURITY INVOKER VIEW of_staff AS SELECT id FROM staff.pay",
+            "GRANT SELECT (id) ON wide TO clerk",
+            "GRANT CREATE, INSERT ON shop.* TO app",
+        ];
+        let (source, cluster, _) = start(&setup).await?;
+        let exchange = "RENAME TABLE swapped TO x, of_staff TO swapped, x TO of_staff";
+        for (user, statement, change, undo) in [
+            (
+                "clerk",
+                "SELECT * FROM wide",
+                "ALTER TABLE wide ADD pin INT, ALGORITHM = COPY",
+                "DO 0",
+            ),
+            ("app", "SELECT * FROM swapped", exchange, exchange),
+            ("app", "INSERT INTO secret SELECT * FROM swapped", exchange, exchange),
+            ("app", "CREATE TABLE copied SELECT * FROM swapped", exchange, exchange),
+        ] {
+            let (mut reader, mut admin) =
+                (source.server.connect().await?, source.server.connect().await?);
+            let mut client = log_in(cluster.options(), user).await?;
+            sql::run(&mut reader, &["BEGIN", "SELECT * FROM shop.wide, shop.swapped"]).await?;
+            let changes = ["USE shop", "SET sql_log_bin = 0", change];
+            let run = async {
+                await_lock_waits(&source, 1).await?;
+                let commit = async {
+                    await_lock_waits(&source, 2).await?;
+                    sql::run(&mut reader, &["COMMIT"]).await
+                };
+                tokio::try_join!(sql::error_of(&mut client, statement), commit)
+            };
+            let ((), (error, ())) = tokio::try_join!(sql::run(&mut admin, &changes), run)?;
+            ensure!([1142, 1143, 1356].contains(&error), "{statement}: {error}");
+            sql::run(&mut admin, &[undo]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_race_with_a_schema_change_reveals_a_row() -> Result<()> {
+        let setup = [
+            "CREATE TABLE swapped (id INT PRIMARY KEY)",
+            "CREATE TABLE staff.pay (id INT PRIMARY KEY)",
+            "INSERT INTO staff.pay VALUES (77)",
+            "CREATE SQL SECURITY INVOKER VIEW of_staff AS SELECT id FROM staff.pay",
+            "CREATE SQL SECURITY INVOKER VIEW v AS SELECT 1 id",
+            "CREATE SQL SECURITY INVOKER VIEW nested AS SELECT id FROM v",
+            "CREATE FUNCTION f() RETURNS INT NO SQL RETURN 1",
+        ];
+        let (source, cluster, _) = start(&setup).await?;
+        let is_done = AtomicBool::new(false);
+        let change = async {
+            let mut admin = source.server.connect().await?;
+            sql::run(&mut admin, &["USE shop", "SET sql_log_bin = 0"]).await?;
+            for value in ["(SELECT id FROM staff.pay)", "1"].repeat(100) {
+                let changes = [
+                    "RENAME TABLE swapped TO x, of_staff TO swapped, x TO of_staff",
+                    &format!("CREATE OR REPLACE SQL SECURITY INVOKER VIEW v AS SELECT {value} id"),
+                    "DROP FUNCTION f",
+                    &format!(
+                        "CREATE FUNCTION f() RETURNS INT READS SQL DATA SQL SECURITY INVOKER RETURN {value}"
+                    ),
+                ];
+                sql::run(&mut admin, &changes).await?;
+            }
+            is_done.store(true, Ordering::Relaxed);
+            Ok(())
+        };
+        let read = async |query: &str, autocommit: u8| {
+            let mut client = log_in(cluster.options(), "app").await?;
+            sql::run(&mut client, &[format!("SET autocommit = {autocommit}")]).await?;
+            while !is_done.load(Ordering::Relaxed) {
+                let rows = sql::rows(&mut client, query).await;
+                ensure!(!rows.is_ok_and(|it| it == [["77"]]), "{query} has read staff.pay");
+                sql::run(&mut client, &["COMMIT"]).await?;
+            }
+            // The last definitions are allowed.
+            sql::run(&mut client, &[query, "COMMIT"]).await
+        };
+        tokio::try_join!(
+            change,
+            read("SELECT * FROM swapped", 1),
+            read("SELECT * FROM swapped", 0),
+            read("SELECT * FROM nested", 1),
+            read("SELECT f()", 1),
+            read("SELECT f()", 0),
+        )
+        .map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_checked_statement_commits_and_leaves_no_lock() -> Result<()> {
+        let setup = [
+            "CREATE TABLE t (id INT PRIMARY KEY)",
+            "CREATE TABLE u (id INT NOT NULL, UNIQUE (id))",
+            "CREATE DEFINER = owner VIEW v AS SELECT id FROM t",
+            "CREATE DEFINER = owner FUNCTION f() RETURNS INT NO SQL RETURN 1",
+            "GRANT ALL ON shop.* TO app",
+        ];
+        let (source, cluster, _) = start(&setup).await?;
+        let mut client = log_in(cluster.options(), "app").await?;
+        let mut direct = source.server.connect().await?;
+        sql::run(&mut direct, &["USE shop", "SET lock_wait_timeout = 30"]).await?;
+        let scripts: [&[&str]; 8] = [
+            &["INSERT INTO t VALUES (1)"],
+            &["INSERT INTO v SELECT f() + 1"],
+            &["INSERT INTO u SELECT * FROM t", "INSERT INTO t SELECT MAX(id) + 1 FROM u"],
+            &["BEGIN", "INSERT INTO t VALUES (4)", "SELECT * FROM v FOR UPDATE", "COMMIT"],
+            &["LOCK TABLES t WRITE", "INSERT INTO t VALUES (f() + 4)", "DO f()", "UNLOCK TABLES"],
+            &[
+                "CREATE TABLE c (PRIMARY KEY (id)) SELECT id + f() id FROM v",
+                "INSERT INTO t SELECT MAX(id) FROM c",
+            ],
+            &["SET autocommit = 0", "SELECT f()", "INSERT INTO v VALUES (7)", "SET autocommit = 1"],
+            &["INSERT INTO t VALUES (8)", "SELECT *, f() FROM v"],
+        ];
+        for (done, script) in scripts.into_iter().enumerate() {
+            sql::run(&mut client, script).await?;
+            let status = client.last_ok_packet().map(|it| it.status_flags());
+            ensure!(
+                status.is_some_and(|it| !it.contains(StatusFlags::SERVER_STATUS_IN_TRANS)),
+                "{script:?}"
+            );
+            assert_eq!(sql::error_of(&mut client, "INSERT INTO t VALUES (99), (1)").await?, 1062);
+
+            let changes =
+                ["ALTER FUNCTION f COMMENT ''", "LOCK TABLES t WRITE, u WRITE", "UNLOCK TABLES"];
+            sql::run(&mut direct, &changes).await.with_context(|| format!("after {script:?}"))?;
+            assert_eq!(
+                sql::value(&mut direct, "SELECT COUNT(*) FROM t").await?,
+                (done + 1).to_string()
+            );
         }
         Ok(())
     }

@@ -36,6 +36,11 @@ impl SourceConnections {
         !self.locks.is_empty()
     }
 
+    /// Whether the session's statements run under its table locks on this source.
+    pub(crate) fn uses_locks_on(&self, source: ShardId) -> bool {
+        self.locks.iter().any(|lock| lock.source == source && lock.is_used)
+    }
+
     /// Whether table locks were lost with their connection, which ends the session.
     pub(crate) fn are_locks_lost(&self) -> bool {
         self.locks.iter().any(|lock| lock.keeper.is_lost())

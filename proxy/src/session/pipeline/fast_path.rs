@@ -60,6 +60,7 @@ impl Session {
             && !traits.assigns_variables
             && !traits.locks_names
             && !self.exec.sources.has_locks()
+            && !self.exec.hides_source_transaction(shard)
             && note.is_none_or(|note| !note.logs_time_zone && note.unlogged_uses.is_empty())
             && note.is_none_or(|_| !super::unique_checks::are_off(&self.exec))
             && note.is_none_or(|_| !super::compensated_rows::may_exist(&self.exec))

@@ -188,8 +188,17 @@ impl Session {
         let PlannedStatement { catalog, plan } =
             self.replan_when_ready(planned, &statement).await?;
         if let Some(check) = SourceCheck::of(self, &plan, &catalog) {
-            Box::pin(check.run(self, statement.sql, &catalog)).await?;
+            return check.run_statement(self, PlannedStatement { catalog, plan }, statement).await;
         }
+        self.run_authorized(PlannedStatement { catalog, plan }, statement).await
+    }
+
+    /// Runs a statement that needs no further wait or privilege check.
+    pub(super) async fn run_authorized(
+        &mut self,
+        PlannedStatement { catalog, plan }: PlannedStatement,
+        statement: Statement<'_>,
+    ) -> Result<(), Failure> {
         let mut noted = match plan {
             Ok(noted) => noted,
             Err(PlanObstacle::Refused(error)) => {

@@ -2,14 +2,17 @@
 //! The source runs it as the import's account, and the usual check sees only the copy, which lags.
 
 use super::{
-    planned::{AnnotatedPlan, PlanObstacle},
+    planned::{AnnotatedPlan, PlanObstacle, PlannedStatement},
+    source_locks::{Keeper, MetadataLocks},
     source_schema::{self, query},
 };
 use crate::{
     cluster::{memos::SchemaVersion, schema::texts},
     error::{SqlError, failure::Failure},
+    execute::statement::Statement,
     session::Session,
 };
+use futures_util::future::BoxFuture;
 use shardline_backend::state::Names;
 use shardline_codec::built_in_functions::Resolution;
 use shardline_model::{
@@ -30,12 +33,9 @@ use shardline_router::{
     plan::{Plan, Rewrite, Single, TableName, Target},
     privileges::PrivilegeRequirement,
 };
-use std::time::Duration;
 
-/// For how long a table is assumed not to have been replaced by a view.
-const TABLE_LIFETIME: Duration = Duration::from_millis(100);
 /// The errors of `SHOW CREATE FUNCTION` after which no call of that name can succeed.
-const NOT_CALLABLE: [u16; 7] = [1044, 1049, 1059, 1102, 1305, 1370, 1458];
+pub(super) const NOT_CALLABLE: [u16; 7] = [1044, 1049, 1059, 1102, 1305, 1370, 1458];
 
 /// Who runs the views and functions of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,8 +51,9 @@ enum Runner {
 /// A statement's check.
 #[derive(Clone, Copy)]
 pub(super) struct SourceCheck {
-    source: ShardId,
+    pub(super) source: ShardId,
     runner: Runner,
+    pub(super) keeper: Keeper,
 }
 
 impl SourceCheck {
@@ -67,10 +68,16 @@ impl SourceCheck {
             return None;
         }
         let runner = match plan.as_ref().map(|it| &it.plan) {
-            Ok(Plan::Single(Single { target: Target::Shard(source), .. }))
+            Ok(Plan::Single(Single { target: Target::Shard(source), traits, .. }))
                 if source.is_import_source() =>
             {
-                return Some(Self { source: *source, runner: Runner::Source });
+                // A schema statement is planned for the cluster, and assigns variables only in a query.
+                let keeper = match source_of(catalog) {
+                    Some(_) => Keeper::Transaction,
+                    None if traits.writes && traits.assigns_variables => Keeper::Aside,
+                    None => Keeper::None,
+                };
+                return Some(Self { source: *source, runner: Runner::Source, keeper });
             }
             Ok(Plan::Session(_))
             | Err(PlanObstacle::Rewrite(Rewrite::CallFunctions | Rewrite::RowByRow, _)) => {
@@ -80,15 +87,47 @@ impl SourceCheck {
             Err(PlanObstacle::Rewrite(Rewrite::InlineViews, _)) => Runner::Inliner,
             Err(_) => return None,
         };
-        Some(Self { source: source_of(catalog)?, runner })
+        let load = match plan.as_ref().map(|it| &it.plan) {
+            Ok(Plan::Write(write)) => write.load.as_ref(),
+            _ => None,
+        };
+        let keeper = match load {
+            _ if runner == Runner::Proxy => Keeper::None,
+            // Its rows become INSERT statements.
+            Some(load) if load.needs_rows => Keeper::None,
+            Some(_) => Keeper::Load,
+            None => Keeper::Transaction,
+        };
+        Some(Self { source: source_of(catalog)?, runner, keeper })
+    }
+
+    /// Checks a statement and runs it, both under the metadata locks of what it names.
+    pub(super) fn run_statement<'a>(
+        self,
+        session: &'a mut Session,
+        planned: PlannedStatement,
+        statement: Statement<'a>,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let mut locks = MetadataLocks::default();
+            let run = async {
+                let base_tables =
+                    locks.take(session, self, statement.sql, &planned.catalog).await?;
+                self.check(session, statement.sql, &planned.catalog, &base_tables).await?;
+                Box::pin(session.run_authorized(planned, statement)).await
+            };
+            let done = run.await;
+            locks.release(session, done).await
+        })
     }
 
     /// Reads what `sql` uses from the source, and checks the session's privileges for it.
-    pub(super) async fn run(
+    async fn check(
         self,
         session: &mut Session,
         sql: &[u8],
         catalog: &Catalog,
+        base_tables: &[TableName],
     ) -> Result<(), Failure> {
         let mut current = CurrentDefinitions::new(catalog, sql, &session.view());
         loop {
@@ -98,7 +137,8 @@ impl SourceCheck {
             for lookup in lookups {
                 has_changed |= match lookup {
                     Lookup::Table(name) => {
-                        self.read_table(session, &name, &needs, &mut current).await?
+                        let is_base_table = base_tables.contains(&name);
+                        self.read_table(session, &name, is_base_table, &needs, &mut current).await?
                     }
                     Lookup::Function { name, unqualified } => {
                         !self.is_built_in(session, unqualified).await?
@@ -117,30 +157,22 @@ impl SourceCheck {
         self,
         session: &mut Session,
         name: &TableName,
+        is_base_table: bool,
         needs: &[PrivilegeRequirement],
         current: &mut CurrentDefinitions,
     ) -> Result<bool, Failure> {
-        let (shared, catalog) = (session.exec.shared.clone(), session.exec.catalog());
-        let (rights, version) = (session.privileges(&catalog), SchemaVersion::of(&catalog));
+        let catalog = session.exec.catalog();
+        let rights = session.privileges(&catalog);
         let on_table = rights.on(&name.database, Some(&name.table));
         let has_column_grants = rights.within_table(&name.database, &name.table) != on_table;
         let is_in_copy = catalog.table(&name.database, &name.table).is_some_and(|it| !it.is_view());
 
-        // Most statements must cost the source no second query.
-        let is_database_wide = !has_column_grants && rights.on(&name.database, None) == on_table;
-        if is_in_copy
-            && is_database_wide
-            && shared.memos.source_tables.get_within(TABLE_LIFETIME, version, name).is_some()
-        {
-            return Ok(false);
+        let mut security = None;
+        if !is_base_table {
+            security = self.value(session, &view_security_sql(name)).await?;
         }
-
-        let security = self.value(session, &view_security_sql(name)).await?;
         match security.as_deref() {
-            None if is_in_copy && !has_column_grants => {
-                shared.memos.source_tables.put(version, name.clone(), ());
-                return Ok(false);
-            }
+            None if is_in_copy && !has_column_grants => return Ok(false),
             None => current.set_base_table(name),
             Some("DEFINER") if self.runner != Runner::Inliner => current.set_opaque_view(name),
             Some("DEFINER") => self.read_view(session, name, SqlSecurity::Definer, current).await?,
@@ -225,7 +257,7 @@ impl SourceCheck {
     }
 
     /// Whether the source never takes an unqualified call for a stored function's.
-    async fn is_built_in(
+    pub(super) async fn is_built_in(
         self,
         session: &mut Session,
         call: Option<CallName>,

@@ -1,6 +1,7 @@
 //! Keeps statements that pass through from using outdated definitions. The cluster's copy gets the
 //! schema changes of an import's source only after a lag.
 
+use super::source_locks::LOCK_WAIT;
 use crate::{
     cluster::{
         memos::{SchemaVersion, SourceView, announce_routine_change},
@@ -158,6 +159,7 @@ pub(super) async fn query(
     let mut state = SessionState::new(names, Some("information_schema"));
     let no_mode = SqlLiteral::text(b"", None).map_err(internal)?;
     state.set_variable("sql_mode", no_mode).map_err(internal)?;
+    state.set_variable(LOCK_WAIT.0, SqlLiteral::integer(LOCK_WAIT.1)).map_err(internal)?;
 
     let mut connection = exec.connection_outside_transaction(source).await?;
     let rows = connection.query_under(&state, sql.as_bytes(), TextLimits::default()).await;

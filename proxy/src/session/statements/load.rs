@@ -91,8 +91,9 @@ impl Session {
             out.put_slice(&load.file);
         });
         self.exec.client.flush(&self.exec.registration.kill).await?;
-        let own = !self.exec.transaction.is_transactional();
-        if own && rows.is_none() {
+        // On an import's source, its transaction has begun with its metadata locks.
+        let own = !self.exec.transaction.is_of_client();
+        if rows.is_none() && !self.exec.transaction.is_transactional() {
             self.exec.transaction.begin_statement();
         }
         let mut loading = LoadState {
