@@ -184,4 +184,40 @@ mod slow {
         ensure!(!cluster.process().log_text().contains("restarting the restore"));
         Ok(())
     }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_resumed_restore_keeps_a_row_that_is_committed_after_its_check() -> Result<()> {
+        let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &["CREATE DATABASE d", "CREATE TABLE d.t (id INT)"]).await?;
+        for batch in 0..60 {
+            let rows = Vec::from_iter((0..5_000).map(|id| format!("({})", batch * 5_000 + id)));
+            sql::run(&mut client, &[format!("INSERT INTO d.t VALUES {}", rows.join(","))]).await?;
+        }
+        let backup = json(&cluster, &["backup", "create"]).await?;
+        let restore = ["restore", "start", backup["id"].as_str().context("no id")?];
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        cancel(&cluster, &restore, "status", "loading rows", 1).await?;
+
+        sql::run(&mut client, &["BEGIN", "INSERT INTO d.t VALUES (-1)"]).await?;
+        let commit = async {
+            wait::until("the restore waits for the transaction", HANG, async || {
+                let running = sql::rows(&mut cluster.connect().await?, "SHOW PROCESSLIST")
+                    .await?
+                    .concat()
+                    .concat();
+                ensure!(
+                    running.contains("TABLES `d`.`t`") || running.contains("TRUNCATE"),
+                    "{running}"
+                );
+                Ok(())
+            })
+            .await?;
+            sql::run(&mut client, &["COMMIT"]).await
+        };
+        let (refusal, ()) = tokio::try_join!(ends_with(&cluster, 1, &restore), commit)?;
+        ensure!(refusal.contains("rows that are not from the backup"), "{refusal}");
+        assert_eq!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t WHERE id = -1").await?, "1");
+        Ok(())
+    }
 }

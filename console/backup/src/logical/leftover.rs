@@ -105,8 +105,46 @@ impl Leftover {
         progress.begin("checking the rows of the earlier restore", 0);
         let (backup, target, progress) = (self.backup.clone(), target.clone(), progress.clone());
         let pool = WorkerPool::start("restore-check", 1)?;
-        pool.run(async move { check_tables(&backup, &target, &tables, &progress).await }).await
+        pool.run(async move {
+            let mut session = Session::open(&target.login).await?;
+            check_tables(&mut session, &backup, &target, &tables, &progress).await?;
+            session.close().await;
+            Ok(())
+        })
+        .await
     }
+}
+
+/// Removes the rows of a partly loaded table and their history, unless one is not from the backup.
+pub(super) async fn empty_table(
+    backup: &Arc<StoredBackup>,
+    target: &Target,
+    entry: &TableEntry,
+    progress: &Arc<Progress>,
+) -> Result<(), OperationError> {
+    let (backup, target, entry, progress) =
+        (backup.clone(), target.clone(), entry.clone(), progress.clone());
+    let emptied = async move {
+        let name = quote_qualified(&entry.database, &entry.name);
+        let mut session = Session::open(&target.login).await?;
+        if !is_staged(&entry.name) {
+            // Clients can write to it.
+            session.run(&format!("LOCK TABLES {name} WRITE")).await?;
+            let id = target.catalog().await?.table(&entry.database, &entry.name).map(|it| it.id);
+            let tables = Vec::from_iter(id.map(|id| (id, entry.name.clone())));
+            check_tables(&mut session, &backup, &target, &tables, &progress).await?;
+        }
+
+        if entry.history {
+            // A system-versioned table cannot be truncated.
+            session.run(&format!("DELETE FROM {name}")).await?;
+            session.run(&format!("DELETE HISTORY FROM {name}")).await?;
+        } else {
+            session.run(&format!("TRUNCATE {name}")).await?;
+        }
+        session.run("UNLOCK TABLES").await
+    };
+    WorkerPool::start("restore-check", 1)?.run(emptied).await
 }
 
 async fn check_objects(
@@ -130,13 +168,13 @@ async fn check_objects(
 }
 
 async fn check_tables(
+    session: &mut Session,
     backup: &StoredBackup,
     target: &Target,
     tables: &LeftoverTables,
     progress: &Progress,
 ) -> Result<(), OperationError> {
     let catalog = target.catalog().await?;
-    let mut session = Session::open(&target.login).await?;
     for (id, original) in tables {
         let Some(table) = catalog.table_by_id(*id) else { continue };
         let name = quote_qualified(&table.database, &table.name);
@@ -173,12 +211,11 @@ async fn check_tables(
                 add_row(&mut inclusion, Side::Subset, entry, row)?;
                 progress.check()
             };
-            reader.rows(&mut session, &slice, check).await?;
+            reader.rows(session, &slice, check).await?;
         }
         if !inclusion.holds().map_err(temporary_file_error)? {
             return Err(used());
         }
     }
-    session.close().await;
     Ok(())
 }

@@ -13,7 +13,7 @@ use super::{
     definitions,
     events::DisabledEvents,
     foreign_keys, hidden_digits,
-    leftover::Leftover,
+    leftover::{self, Leftover},
     load::{Loader, TableLoad},
     losses::{history_partitions_note, losses},
     manifest::{Manifest, TableEntry},
@@ -363,7 +363,7 @@ async fn loader(
             if entry.definition().has_primary_key() {
                 table.ignore_errors();
             } else if !entry.definition().is_sequence {
-                let emptied = empty_table(target, entry).await;
+                let emptied = leftover::empty_table(kept, target, entry, progress).await;
                 emptied.map_err(|error| OperationError::failed(NOT_RESUMABLE, error.message))?;
                 loaded = 0;
             }
@@ -386,18 +386,6 @@ async fn loader(
     }
     let (kept, target, progress) = (kept.clone(), target.clone(), progress.clone());
     Ok(Loader { kept, target, tables, parts: Mutex::new(parts.into()), checkpoint, progress })
-}
-
-/// Removes all rows and their history.
-async fn empty_table(target: &Target, entry: &TableEntry) -> Result<(), OperationError> {
-    let name = quote_qualified(&entry.database, &entry.name);
-    let mut session = Session::open(&target.login).await?;
-    if !entry.history {
-        return session.run(&format!("TRUNCATE {name}")).await;
-    }
-    // A system-versioned table cannot be truncated.
-    session.run(&format!("DELETE FROM {name}")).await?;
-    session.run(&format!("DELETE HISTORY FROM {name}")).await
 }
 
 async fn define(
