@@ -9,6 +9,11 @@ pub const SETTING: &str = "user-defined spatial reference systems";
 pub const USER_DEFINED: &str = "FROM information_schema.st_spatial_reference_systems WHERE srs_id <> 0 \
      AND NOT (organization <=> 'EPSG' AND organization_coordsys_id <=> srs_id \
      AND (srs_id <= 32767 OR srs_id BETWEEN 60000000 AND 69999999))";
+/// Selects the statement that creates such a system.
+pub const CREATE_STATEMENT: &str = "CONCAT('CREATE OR REPLACE SPATIAL REFERENCE SYSTEM ', srs_id, \
+     ' NAME ', QUOTE(srs_name), ' DEFINITION ', QUOTE(definition), \
+     IFNULL(CONCAT(' ORGANIZATION ', QUOTE(organization), ' IDENTIFIED BY ', organization_coordsys_id), ''), \
+     IF(description IS NULL, '', CONCAT(' DESCRIPTION ', QUOTE(description))))";
 
 /// The systems of some servers, each as its id and a checksum of its definition.
 #[derive(Clone, Debug, Default)]

@@ -62,7 +62,7 @@ mod slow {
         let (code, report, _) = import.output(&format!("check {from}")).await?;
         ensure!(code != Some(0) && report.contains("910001:"), "{report}");
         let inspected = json(&cluster, &["inspect", "run"]).await?.to_string();
-        ensure!(inspected.contains("SPATIAL REFERENCE SYSTEM 910001"), "{inspected}");
+        ensure!(inspected.contains("AND srs_id = 910001"), "{inspected}");
 
         let place = cluster.dir().join("kept").display().to_string();
         let backup = json(&cluster, &["backup", "create", "--to", &place]).await?;

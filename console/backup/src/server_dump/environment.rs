@@ -112,11 +112,8 @@ async fn dump_reference_systems(
     sink: &mut impl Sink,
 ) -> Result<(), OperationError> {
     let sql = format!(
-        "SELECT '' FROM DUAL WHERE 0 /*!80011 UNION ALL SELECT CONCAT(\
-         'CREATE OR REPLACE SPATIAL REFERENCE SYSTEM ', srs_id, ' NAME ', QUOTE(srs_name), \
-         ' DEFINITION ', QUOTE(definition), \
-         IFNULL(CONCAT(' ORGANIZATION ', QUOTE(organization), ' IDENTIFIED BY ', organization_coordsys_id), ''), \
-         IF(description IS NULL, '', CONCAT(' DESCRIPTION ', QUOTE(description)))) {} */",
+        "SELECT '' FROM DUAL WHERE 0 /*!80011 UNION ALL SELECT {} {} */",
+        shardline_model::reference_systems::CREATE_STATEMENT,
         shardline_model::reference_systems::USER_DEFINED
     );
     let rows = source.rows(&sql).await?;

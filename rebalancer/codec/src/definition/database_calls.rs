@@ -47,7 +47,13 @@ pub(super) async fn with_database_calls<Q: Query>(
     let mut sql = shown.sql.clone();
     for (name, span) in suspects.into_iter().rev() {
         if let Some(row) = parsed.iter().find(|row| bytes(row, 0) == name.as_bytes()) {
-            sql.splice(span.clone(), restore_calls(&shown.sql[span], bytes(row, 1)));
+            let exact =
+                restore_calls(&shown.sql[span.clone()], bytes(row, 1)).ok_or_else(|| {
+                    inexact(format!(
+                        "cannot tell NULL from DATABASE() in the expression of column '{name}'"
+                    ))
+                })?;
+            sql.splice(span, exact);
         }
     }
     PrintedTable::parse(sql).map_err(|error| inexact(error.to_string()))
@@ -74,17 +80,21 @@ fn nulls_and_calls(sql: &[u8]) -> Vec<(Range<usize>, bool)> {
 }
 
 /// Replaces each NULL of `printed` that is a call in `parsed`, another print of the same expression.
-fn restore_calls(printed: &[u8], parsed: &[u8]) -> Vec<u8> {
+/// Returns `None` if that has a call whose place is unknown.
+fn restore_calls(printed: &[u8], parsed: &[u8]) -> Option<Vec<u8>> {
     let (own, others) = (nulls_and_calls(printed), nulls_and_calls(parsed));
     let mut exact = printed.to_vec();
-    if own.len() == others.len() {
-        for ((span, is_call), (_, was_call)) in own.into_iter().zip(others).rev() {
-            if was_call && !is_call {
-                exact.splice(span, CALL.bytes());
-            }
+    if own.len() != others.len() {
+        let calls =
+            |all: &[(Range<usize>, bool)]| all.iter().filter(|(_, is_call)| *is_call).count();
+        return (calls(&own) >= calls(&others)).then_some(exact);
+    }
+    for ((span, is_call), (_, was_call)) in own.into_iter().zip(others).rev() {
+        if was_call && !is_call {
+            exact.splice(span, CALL.bytes());
         }
     }
-    exact
+    Some(exact)
 }
 
 #[cfg(test)]
@@ -95,6 +105,7 @@ mod tests {
     fn only_the_nulls_that_were_calls_are_replaced() {
         let printed = b"(concat(NULL,'NULL',NULL,database(),`s` is null,NULL))";
         let parsed = b"concat(database(),'NULL',NULL,database(),`s` is null,database())";
-        assert_eq!(restore_calls(printed, parsed), [b"(", &parsed[..], b")"].concat());
+        assert_eq!(restore_calls(printed, parsed), Some([b"(", &parsed[..], b")"].concat()));
+        assert_eq!(restore_calls(b"concat(NULL,NULL)", b"concat(database())"), None);
     }
 }

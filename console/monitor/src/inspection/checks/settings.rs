@@ -204,8 +204,12 @@ fn missing_reference_system(facts: &Facts, server: &ServerFacts) -> Option<RawFi
         let missing = reference_systems::missing(other.variable(reference_systems::SETTING)?, own);
         let (id, _) = missing.first()?.split_once(':')?;
         let evidence = format!("SRID {} ({})", missing.join(", "), other.name());
-        let fix =
-            format!("CREATE OR REPLACE SPATIAL REFERENCE SYSTEM {id} ...  -- {}", other.name());
+        let fix = format!(
+            "SELECT {} {} AND srs_id = {id}  -- query {}, and run the result here",
+            reference_systems::CREATE_STATEMENT,
+            reference_systems::USER_DEFINED,
+            other.name()
+        );
         Some(RawFinding::new(server.name(), evidence, Fix::server(fix)))
     })
 }
