@@ -46,6 +46,8 @@ mod outside_keys;
 pub mod replace;
 mod row_inclusion;
 mod row_values;
+mod typed_json;
+mod value_search;
 mod zones;
 
 pub mod compare;

@@ -10,6 +10,10 @@ use shardline_syntax::ddl::ShownTable;
 pub const DIFFERENCES: &str = "MariaDB and MySQL evaluate some statements differently, as with regular expressions, \
      JSON, the axis order of an SRID, optimizer hints, the SQLSTATE of a CHECK, and NULL for a TIMESTAMP NOT NULL";
 
+/// What MySQL's JSON has beyond its text, which is all that MariaDB stores.
+pub const TYPED_JSON: &str =
+    "the JSON_TYPE of the dates, times, decimals and binary strings in its documents";
+
 /// MySQL rounds fractional seconds, and MariaDB truncates them. Each has a mode that does the other.
 const ROUNDS_ON_MARIADB: &str = "TIME_ROUND_FRACTIONAL";
 const TRUNCATES_ON_MYSQL: &str = "TIME_TRUNCATE_FRACTIONAL";
@@ -95,17 +99,6 @@ pub fn changed_behavior(create: &str, sql_mode: &str, target: Family) -> Option<
         r"its REGEXP_REPLACE has a back reference, which is \1 on MariaDB and $1 on MySQL"
             .to_owned()
     })
-}
-
-/// Names what a table of the other family, and its values, lose on `target`.
-pub fn losses(create: &str, target: Family) -> Vec<&'static str> {
-    let mut lost = lost_properties(create, target);
-    if target == Family::Mariadb
-        && ShownTable::parse(create).columns().any(|it| it.type_name == "json")
-    {
-        lost.push("the JSON_TYPE of the dates, times, decimals and binary strings in its documents, which become text");
-    }
-    lost
 }
 
 /// Names what the definition of a table of the other family loses on `target`.

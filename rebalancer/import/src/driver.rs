@@ -196,6 +196,7 @@ async fn advance(tracker: &mut Tracker) -> Result<()> {
     }
     if link.target.side == Side::Source {
         drop_triggers(&mut link.target, &tracker.job.settings.databases).await?;
+        link.undo_unlogged_definitions(tracker).await?;
     } else {
         // Statements pass through even if the follower fails at once.
         link.import_accounts(tracker).await?;
@@ -397,7 +398,11 @@ async fn forget(tracker: &mut Tracker) -> Result<()> {
     let (importer, id) = (tracker.importer.clone(), tracker.job.id);
     accounts::forget(&importer, id).await?;
     let catalog = importer.fresh_catalog().await?;
-    for kind in [crate::follow::cascades::KIND, crate::switch::suspended_events::KIND] {
+    for kind in [
+        crate::follow::cascades::KIND,
+        crate::follow::unlogged_definitions::KIND,
+        crate::switch::suspended_events::KIND,
+    ] {
         if let Some(change) = crate::job::forget(&catalog, kind, id) {
             importer.meta.propose(change).await?;
         }

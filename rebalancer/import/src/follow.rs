@@ -16,6 +16,7 @@ mod schema_changes;
 mod statement;
 mod transaction;
 mod unlogged;
+pub(crate) mod unlogged_definitions;
 
 use crate::{
     error::{ImportError, Result},

@@ -48,6 +48,7 @@ use std::{sync::Arc, time::Duration};
 pub use accounts::ImportedAccount;
 pub use error::ImportError;
 pub use follow::cascades::CascadeRecord;
+pub use follow::unlogged_definitions::DefinitionChecksums;
 pub use switch::suspended_events::SuspendedEvents;
 
 /// How often an idle process looks for imports.

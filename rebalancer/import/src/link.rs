@@ -104,9 +104,17 @@ impl Link {
         tracker.importer.fresh_catalog().await?;
         // What a client has changed must be noted before it is replaced.
         Box::pin(self.find_direct_writes(tracker)).await?;
+        let is_to_source = self.target.side == Side::Source;
+        if is_to_source {
+            Box::pin(self.undo_unlogged_definitions(tracker)).await?;
+        }
         let pair =
             Pair { origin: &mut self.origin, target: &mut self.target, dialect: &self.dialect };
-        Box::pin(objects::sync(pair, kinds, &mut tracker.job, &tracker.importer.meta)).await
+        Box::pin(objects::sync(pair, kinds, &mut tracker.job, &tracker.importer.meta)).await?;
+        if is_to_source {
+            Box::pin(self.record_definitions(tracker)).await?;
+        }
+        Ok(())
     }
 
     /// Replaces the objects that have changed on the origin.

@@ -240,12 +240,14 @@ pub(crate) async fn invalidate_programs(origin: &mut Server, job: &mut Job) -> R
 
 /// The [`LeftOut::kind`] of a package.
 pub(crate) const PACKAGE: &str = "package";
+/// The [`LeftOut::kind`] of the types in a column of MySQL's JSON documents.
+pub(crate) const JSON_TYPES: &str = "typed JSON";
 
 /// Returns the objects that a forced cutover has left on the old server, if that is the `target`.
 pub(crate) async fn left_behind(target: &mut Server, job: &Job) -> Result<Vec<LeftOut>> {
-    let packages =
-        job.left_out.iter().filter(|it| it.kind == PACKAGE && job.origin == Side::Cluster);
-    let mut found = Vec::from_iter(packages.cloned());
+    let is_unsupported =
+        |it: &&LeftOut| [PACKAGE, JSON_TYPES].contains(&&*it.kind) && job.origin == Side::Cluster;
+    let mut found = Vec::from_iter(job.left_out.iter().filter(is_unsupported).cloned());
     for kind in KINDS.into_iter().filter(|_| job.origin == Side::Cluster) {
         let listed = Vec::from_iter(job.left_out.iter().filter(|it| it.kind == kind.word()));
         for database in job.settings.databases.iter().filter(|_| !listed.is_empty()) {

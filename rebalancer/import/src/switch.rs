@@ -12,6 +12,7 @@ use crate::{
     built_in_functions::missing_on_source,
     definers,
     error::{ImportError, Result},
+    follow::unlogged_definitions,
     job::{Checkpoint, LeftOut, ObjectKind, OldServer, State},
     link::Link,
     objects::{self, Object},
@@ -190,6 +191,7 @@ impl Link {
             }
             self.import_accounts(tracker).await?;
             self.record_definers(tracker).await?;
+            unlogged_definitions::forget(tracker).await?;
             enable_binlog(tracker).await?;
         } else if !force {
             self.refuse_starting_events(&tracker.job.settings.databases).await?;
@@ -384,10 +386,11 @@ fn check_ready(tracker: &Tracker, force: bool, kept: &[LeftOut]) -> Result<()> {
     } else if force {
         return Ok(());
     } else if let Some(object) = objects.next() {
-        format!(
-            "{} {} is left out; run `shardline import verify --repair`, change or drop it, or pass --force",
-            object.kind, object.name
-        )
+        let remedy = match &*object.kind {
+            objects::JSON_TYPES => &object.reason,
+            _ => "run `shardline import verify --repair`, change or drop it",
+        };
+        format!("{} {} is left out; {remedy}, or pass --force", object.kind, object.name)
     } else if let Some(rows) = job.verification.as_ref().map(|it| it.differing).filter(|it| *it > 0)
     {
         format!(

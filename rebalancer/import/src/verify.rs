@@ -7,13 +7,14 @@ mod databases;
 mod definitions;
 mod reference_systems;
 mod row_contents;
+mod typed_json;
 
 use crate::{
     Inconsistency,
     error::{ImportError, Result},
     job::{self, DifferingRow, LISTED_MAX, Name, ObjectKind, Verification},
     link::Link,
-    objects::PACKAGE,
+    objects::{JSON_TYPES, PACKAGE},
     server::Server,
     shape::Shape,
     tracker::Tracker,
@@ -109,6 +110,9 @@ impl Link {
             let wanted = names(self.origin.tables(&databases).await?);
             self.catch_up(tracker).await?;
             let present = names(self.target.tables(&databases).await?);
+            if self.target.side == shardline_model::import::Side::Cluster {
+                tracker.job.left_out.retain(|it| it.kind != JSON_TYPES);
+            }
             for name in wanted.union(&present) {
                 self.verify_and_recheck(name, repairs, &mut result, tracker)
                     .await
@@ -122,6 +126,7 @@ impl Link {
                 self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
             } else {
+                Box::pin(self.undo_unlogged_definitions(tracker)).await?;
                 self.sync_objects(tracker).await?;
             }
             Ok(())
@@ -377,6 +382,7 @@ impl Link {
 
         result.tables += 1;
         let shape = self.target.shape(name, None).await?;
+        Box::pin(self.leave_out_json_types(name, &shape.keyed(), tracker)).await?;
         let contents =
             RowContents::new(shape.keyed(), schema, self.origin.family(), self.target.family());
         let mut verifier = Verifier::new(shape.keyed(), contents.hash.clone());

@@ -76,6 +76,47 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_restore_from_mysql_loses_json_types_only_by_force() -> Result<()> {
+        let mysqld = mysql_programs()?.server.display().to_string();
+        let source =
+            UpCluster::start(&[&ONE_SHARD[..], &["--mariadbd", &mysqld]].concat(), None).await?;
+        let setup = [
+            "CREATE DATABASE d COLLATE utf8mb4_general_ci",
+            "CREATE TABLE d.plain (id INT PRIMARY KEY, j JSON)",
+            r#"INSERT INTO d.plain VALUES (1, '[1.25, 0.12345678901234568, 5000000000, "2020-01-02"]'), (2, NULL)"#,
+            "CREATE TABLE d.typed (id INT PRIMARY KEY, j JSON)",
+            "INSERT INTO d.typed VALUES (1, '[]'), (2, JSON_OBJECT('amount', 1.50))",
+        ];
+        sql::run(&mut source.connect().await?, &setup).await?;
+        let place = source.dir().join("kept").display().to_string();
+        let backup = json(&source, &["backup", "create", "--to", &place]).await?;
+
+        let target = UpCluster::start(&ONE_SHARD, None).await?;
+        let restore = [
+            "restore",
+            "start",
+            backup["id"].as_str().context("no id")?,
+            "--from",
+            &place,
+            "--yes",
+        ];
+        let refusal = ends_with(&target, 1, &restore).await?;
+        ensure!(
+            refusal.contains("d.typed loses the JSON_TYPE") && refusal.contains("(1 such"),
+            "{refusal}"
+        );
+        let mut client = target.connect().await?;
+        ensure!(sql::rows(&mut client, "SHOW DATABASES LIKE 'd'").await?.is_empty());
+
+        ends_with(&target, 0, &[&restore[..], &["--force"]].concat()).await?;
+        assert_eq!(
+            sql::value(&mut client, "SELECT j FROM d.typed WHERE id = 2").await?,
+            r#"{"amount": 1.50}"#
+        );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_restore_on_mysql_keeps_the_collation_of_a_parameter() -> Result<()> {
         let mysqld = mysql_programs()?.server.display().to_string();
         let cluster =

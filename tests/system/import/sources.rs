@@ -294,6 +294,42 @@ async fn a_table_that_is_copied_back_to_mysql_keeps_what_mariadb_lacks() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (_cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let setup = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, j JSON)",
+        r#"INSERT INTO shop.t VALUES (1, '[1.25, 5000000000, "2020-01-02"]'), (2, NULL)"#,
+    ];
+    source.run(&setup).await?;
+    import.ends_with(0, &format!("start {} --yes", source.arguments("shop"))).await?;
+
+    let cutover = "cutover 1 --old-server unchanged --yes";
+    for value in [
+        "CAST(1.50 AS JSON)",
+        "JSON_ARRAY(JSON_OBJECT('a', DATE'2020-01-02'))",
+        "JSON_ARRAY(x'00')",
+    ] {
+        source.run(&[format!("REPLACE INTO shop.t VALUES (3, {value})")]).await?;
+        let refusal = import.ends_with(1, cutover).await?;
+        ensure!(
+            refusal.contains("shop.t.j is left out")
+                && refusal.contains("SET `j` = CAST(`j` AS CHAR)"),
+            "{refusal}"
+        );
+    }
+    source.run(&["UPDATE shop.t SET `j` = CAST(`j` AS CHAR)"]).await?;
+    import.ends_with(0, cutover).await?;
+    import.ends_with(0, "rollback 1 --yes").await?;
+
+    source.run(&["REPLACE INTO shop.t VALUES (3, CAST(1.50 AS JSON))"]).await?;
+    import.ends_with(1, cutover).await?;
+    import.ends_with(0, &format!("{cutover} --force")).await?;
+    import.ends_with(0, "rollback 1 --yes").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_check_names_what_mysql_shards_cannot_have() -> Result<()> {
     let mysqld = server::mysql_programs()?.server.display().to_string();
     let arguments = ["--shards", "1", "--compute", "0", "--mariadbd", &mysqld];

@@ -248,7 +248,16 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_rollback_keeps_the_clusters_objects_over_unlogged_changes() -> Result<()> {
+        roll_back_after_direct_changes(false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_rollback_keeps_the_clusters_objects_over_direct_changes() -> Result<()> {
+        roll_back_after_direct_changes(true).await
+    }
+
+    async fn roll_back_after_direct_changes(are_logged: bool) -> Result<()> {
         let (source, (cluster, import)) =
             tokio::try_join!(Source::start("shop"), super::cluster(1))?;
         let setup = [
@@ -278,6 +287,7 @@ mod slow {
         import.ends_with(0, "verify 1").await?;
 
         let direct = [
+            &format!("SET sql_log_bin = {}", u8::from(are_logged)),
             "USE shop",
             "CREATE OR REPLACE VIEW changed AS SELECT 2 x",
             "DROP VIEW dropped",
@@ -295,8 +305,12 @@ mod slow {
         source.run(&direct).await?;
         sql::run(&mut cluster.connect().await?, &["CREATE VIEW shop.later AS SELECT 1 x"]).await?;
         let status = import.ends_with(0, "rollback 1 --yes").await?;
-        ensure!(status.matches("definition prevails").count() == 7, "{status}");
-        ensure!(status.contains("A client altered shop.t"), "{status}");
+        // Only the binlog names a dropped object, or a table.
+        ensure!(
+            status.matches("definition prevails").count() == 6 + usize::from(are_logged),
+            "{status}"
+        );
+        ensure!(status.contains("A client altered shop.t") == are_logged, "{status}");
         ensure!(status.contains("trigger shop.stray") && !status.contains("untouched"), "{status}");
 
         let mut old = source.server.connect().await?;

@@ -1,12 +1,7 @@
 //! Restores the digits of a `FLOAT(m,d)` or `DOUBLE(m,d)` column that an INSERT would round away; see
 //! [`shardline_syntax::ddl::FixedScaleColumn`].
 
-use super::{
-    manifest::TableEntry,
-    progress::Progress,
-    row_values::{split_generated, values},
-    store::StoredBackup,
-};
+use super::{manifest::TableEntry, progress::Progress, store::StoredBackup, value_search};
 use shardline_admin::error::OperationError;
 use shardline_model::sql::quote_qualified;
 use shardline_syntax::ddl::DeferredScales;
@@ -17,42 +12,13 @@ pub(super) async fn find(
     kept: &Arc<StoredBackup>,
     progress: &Arc<Progress>,
 ) -> Result<Vec<bool>, OperationError> {
-    let (kept, progress) = (kept.clone(), progress.clone());
-    let read =
-        move || kept.manifest.tables.iter().map(|table| are_in(&kept, table, &progress)).collect();
-    let read = tokio::task::spawn_blocking(read).await;
-    read.map_err(|error| OperationError::failed("files", error.to_string()))?
-}
-
-/// Reads the table's files only if it has such a column.
-fn are_in(
-    kept: &StoredBackup,
-    table: &TableEntry,
-    progress: &Progress,
-) -> Result<bool, OperationError> {
-    let columns = table.definition().fixed_scale_columns().into_iter().filter_map(|column| {
-        Some((table.columns.iter().position(|name| *name == column.name)?, column))
-    });
-    let columns = Vec::from_iter(columns);
-    // Earlier formats have the digits that a server prints.
-    if columns.is_empty() || !kept.manifest.is_exact() {
-        return Ok(false);
-    }
-
-    for part in &table.parts {
-        progress.check()?;
-        let damaged =
-            |error| OperationError::precondition("damaged", format!("{}: {error}", part.file));
-        let mut reader = kept.read(part).map_err(damaged)?;
-        while let Some(row) = reader.next_row().map_err(damaged)? {
-            let row = split_generated(row).0;
-            let values = values(&row);
-            if columns.iter().any(|(at, it)| values.get(*at).is_some_and(|v| it.would_round(v))) {
-                return Ok(true);
-            }
-        }
-    }
-    Ok(false)
+    let tests = |table: &TableEntry| {
+        let columns = table.definition().fixed_scale_columns().into_iter();
+        columns
+            .map(|it| (it.name.clone(), Box::new(move |value: &[u8]| it.would_round(value)) as _))
+            .collect()
+    };
+    value_search::find(kept, progress, tests).await
 }
 
 /// Returns the statements that load them, if there are any. `rule` is the clause of a table that has

@@ -1,7 +1,10 @@
 //! The server settings that a backup's definitions depend on without showing them. They are stored beside
 //! the manifest's own fields, where earlier releases ignore them.
 
-use super::{manifest::Manifest, session::Session, target::Target};
+use super::{
+    manifest::Manifest, progress::Progress, session::Session, store::StoredBackup, target::Target,
+    typed_json,
+};
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::OperationError;
 use shardline_binlog::Family;
@@ -17,7 +20,10 @@ use shardline_model::result_settings::{
     ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
 };
 use shardline_model::sql::quote_identifier;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 const COLLATION_REMEDY: &str = "restore on the server version that the backup is from, or start MariaDB 11 \
      with that version's character_set_collations";
@@ -158,8 +164,13 @@ impl ChangedObjects {
     /// Finds them.
     ///
     /// # Errors
-    /// A shard is unreachable.
-    pub async fn find(manifest: &Manifest, target: &Target) -> Result<Self, OperationError> {
+    /// A shard is unreachable, or a file is damaged.
+    pub async fn find(
+        kept: &Arc<StoredBackup>,
+        target: &Target,
+        progress: &Arc<Progress>,
+    ) -> Result<Self, OperationError> {
+        let manifest = &kept.manifest;
         let catalog = target.catalog().await?;
         let mut servers = target.servers(&catalog).await?;
         let own = result_settings(&mut servers, ReferenceSystems::on_every_server).await?;
@@ -212,6 +223,9 @@ impl ChangedObjects {
         let mut behaviors = programs_with_collations(manifest, &unknown);
         if let Some(family) = manifest.other_family(is_mariadb) {
             behaviors.extend(changed_behaviors(manifest, family));
+            if family == Family::Mariadb {
+                behaviors.extend(typed_json::notes(kept, progress).await?);
+            }
             settings.extend(lost_properties(manifest, family));
             settings.push(format!(
                 "{}; only MySQL rounds fractional seconds by default; test the application",
@@ -265,7 +279,7 @@ fn changed_behaviors(manifest: &Manifest, family: Family) -> Vec<String> {
 
 fn lost_properties(manifest: &Manifest, family: Family) -> impl Iterator<Item = String> {
     manifest.tables.iter().flat_map(move |table| {
-        let lost = other_family::losses(&table.create, family).into_iter();
+        let lost = other_family::lost_properties(&table.create, family).into_iter();
         lost.map(|it| format!("on these servers, TABLE {} loses {it}", table.full_name()))
     })
 }

@@ -132,6 +132,8 @@ mod tests {
         layout::check("import-cascades", 1, &cascades);
         let events = Walker::json(&[]).layout::<shardline_import::SuspendedEvents>();
         layout::check("import-suspended-events", 1, &events);
+        let checksums = Walker::json(&[]).layout::<shardline_import::DefinitionChecksums>();
+        layout::check("import-definitions", 1, &checksums);
     }
 
     #[test]

@@ -251,11 +251,12 @@ impl Recovery {
         &self,
         request: &RestoreRequest,
     ) -> Result<RestorePlan, OperationError> {
-        let kept = self.source(request).await?;
+        let kept = Arc::new(self.source(request).await?);
         let plan = self.build_restore_plan(&kept, request).await?;
         if request.dry_run {
             self.check_restore(&kept, request, &plan)?;
-            changed_objects(&kept, &self.target(self.own_login()?), request).await?;
+            changed_objects(&kept, &self.target(self.own_login()?), request, &Arc::default())
+                .await?;
         }
         Ok(plan)
     }
@@ -378,7 +379,8 @@ impl Recovery {
         let RestoreTask { plan, kept, target, workers, request } = work;
         let begun = Instant::now();
         let restored = async {
-            let mut notes = changed_objects(&kept, &target, &request).await?;
+            let mut notes =
+                changed_objects(&kept, &target, &request, &running.control.progress).await?;
             refuse_damaged(&kept, workers, &running.control.progress).await?;
             let mut unused = Vec::new();
             for name in plan.leftover.iter().filter(|_| !request.overwrite) {
@@ -439,11 +441,12 @@ fn work_name(id: &str) -> String {
 
 /// Names the objects that would compute something else, or fails for them.
 async fn changed_objects(
-    kept: &store::StoredBackup,
+    kept: &Arc<store::StoredBackup>,
     target: &Target,
     request: &RestoreRequest,
+    progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
-    let changes = ChangedObjects::find(&kept.manifest, target).await?;
+    let changes = ChangedObjects::find(kept, target, progress).await?;
     if !request.force {
         changes.refuse_avoidable()?;
     }

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{dialect::Dialect, error::Result, job::Name, objects::Object, server::Server};
 use shardline_binlog::Family;
-use shardline_codec::other_family::{DIFFERENCES, losses};
+use shardline_codec::other_family::{DIFFERENCES, TYPED_JSON, lost_properties};
 use shardline_syntax::ddl::ShownTable;
 use std::collections::BTreeMap;
 
@@ -56,13 +56,21 @@ pub(super) async fn check_table(
     if dialect.keeps_collations {
         return Ok(());
     }
-    for lost in losses(create, dialect.family) {
+    for lost in lost_properties(create, dialect.family) {
         let (shards, source) = match dialect.family {
             Family::Mariadb => ("MariaDB", "MySQL"),
             Family::Mysql => ("MySQL", "MariaDB"),
         };
         let message = format!("On {shards}, {name} would lose {lost}.");
         report.add(Warning, "table", message, format!("Use {source} shards to keep that."));
+    }
+    if dialect.family == Family::Mariadb
+        && ShownTable::parse(create).columns().any(|it| it.type_name == "json")
+    {
+        let message = format!(
+            "On MariaDB, {name} would lose {TYPED_JSON}. If it has any, the cutover needs --force."
+        );
+        report.add(Warning, "table", message, "Use MySQL shards to keep that.");
     }
     let rejection = cluster.rejection_of((&name.0, create), dialect).await?;
     if let Some(reason) = dialect.changed_by_family(create, "").or(rejection) {
