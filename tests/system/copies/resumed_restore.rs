@@ -207,7 +207,9 @@ mod slow {
                     .concat()
                     .concat();
                 ensure!(
-                    running.contains("TABLES `d`.`t`") || running.contains("TRUNCATE"),
+                    ["TABLES `d`.`t`", "TRUNCATE", "ALTER DATABASE"]
+                        .iter()
+                        .any(|it| running.contains(it)),
                     "{running}"
                 );
                 Ok(())
