@@ -9,7 +9,7 @@ use crate::{
     table_refs,
     view::SessionView,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 /// A name has up to 64 characters of 3 bytes.
 const NAME_BYTES_MAX: usize = 192;
@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 192;
 /// The names in a statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedTables {
-    /// The names in table positions, including those of common table expressions and sequences.
+    /// The names in table positions, including sequences, unless they certainly mean a common table expression.
     pub tables: Vec<TableName>,
     /// The identifiers that qualify another name, such as a function's.
     pub qualifiers: Vec<String>,
@@ -53,12 +53,65 @@ pub fn shown_database(tokens: &Tokens<'_>) -> Option<String> {
     tokens.identifier(at).map(Into::into)
 }
 
+/// Returns the piece of each common table expression's name, and the pieces in which that means it.
+fn cte_scopes(pieces: &Pieces<'_>) -> Vec<(usize, Range<usize>)> {
+    let after = |at: usize| {
+        if pieces.is(at, TokenKind::LeftParen) {
+            pieces.after_parenthesis(at).max(at + 1)
+        } else {
+            at + 1
+        }
+    };
+    let mut scopes = Vec::new();
+    for with in (0..pieces.len())
+        .filter(|at| pieces.is_word(*at, "WITH") && !pieces.is(at.wrapping_sub(1), TokenKind::Dot))
+    {
+        // The target of a write may be a base table of the same name.
+        let ends_query = |at: &usize| {
+            pieces.is(*at, TokenKind::RightParen)
+                || pieces.is(*at, TokenKind::Semicolon)
+                || pieces.is_any_word(*at, &["UPDATE", "DELETE", "RETURNING"])
+        };
+        let mut level = std::iter::successors(Some(with), |at| Some(after(*at)))
+            .take_while(|at| *at < pieces.len());
+        let end = level.find(ends_query).unwrap_or(pieces.len());
+
+        let is_recursive = pieces.is_word(with + 1, "RECURSIVE");
+        let mut name = with + 1 + usize::from(is_recursive);
+        loop {
+            let keyword =
+                if pieces.is(name + 1, TokenKind::LeftParen) { after(name + 1) } else { name + 1 };
+            if !pieces.is_word(keyword, "AS") || !pieces.is(keyword + 1, TokenKind::LeftParen) {
+                break;
+            }
+            let next = after(keyword + 1);
+            scopes.push((name, if is_recursive { keyword } else { next }..end));
+            if !pieces.is(next, TokenKind::Comma) {
+                break;
+            }
+            name = next + 1;
+        }
+    }
+    scopes
+}
+
 impl NamedTables {
     /// Reads a statement; `None` if it cannot be tokenized.
     pub fn of(sql: &[u8], view: &SessionView<'_>) -> Option<Self> {
         let pieces = Pieces::of(sql, view.sql_mode).ok()?;
         let sequences = sequence::calls(&pieces).map(|call| call.name);
-        let names = table_refs::program_tables(&pieces).into_iter().chain(sequences);
+        let scopes = cte_scopes(&pieces);
+        let is_cte = |name: &Range<usize>| {
+            let is_it = |(cte, scope): &(usize, Range<usize>)| {
+                scope.contains(&name.start)
+                    && pieces.identifier(*cte) == pieces.identifier(name.start)
+            };
+            name.len() == 1 && scopes.iter().any(is_it)
+        };
+        let names = table_refs::program_tables(&pieces)
+            .into_iter()
+            .filter(|it| !is_cte(it))
+            .chain(sequences);
         let tables = Vec::from_iter(names.filter_map(|name| {
             let (database, table) = table_refs::named(&pieces, &name, view.database)?;
             Some(TableName { database, table })
@@ -84,5 +137,29 @@ impl NamedTables {
             is_definition: pieces
                 .is_any_word(0, &["CREATE", "ALTER", "DROP", "RENAME", "TRUNCATE"]),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_outside_the_scope_of_its_cte_is_a_table() {
+        let view = SessionView { database: Some("d"), ..SessionView::default() };
+        for (sql, expected) in [
+            ("WITH c AS (SELECT * FROM t), e (x) AS (SELECT * FROM c) SELECT * FROM c JOIN e", "t"),
+            ("WITH RECURSIVE c AS (SELECT 1 UNION SELECT * FROM c) SELECT * FROM c", ""),
+            ("WITH c AS (SELECT * FROM c, e), e AS (SELECT 1) SELECT * FROM e, d.c, C", "c e c C"),
+            ("SELECT * FROM (WITH c AS (SELECT 1) SELECT * FROM c) x, c", "c"),
+            ("WITH c AS (SELECT 1) DELETE FROM c", "c"),
+        ] {
+            let tables = NamedTables::of(sql.as_bytes(), &view).unwrap().tables;
+            assert_eq!(
+                Vec::from_iter(tables.into_iter().map(|it| it.table)).join(" "),
+                expected,
+                "{sql}"
+            );
+        }
     }
 }

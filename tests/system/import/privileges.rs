@@ -237,6 +237,41 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn a_table_lock_waits_for_a_load_that_has_its_metadata_locks() -> Result<()> {
+        let (source, cluster, _) =
+            start(&["CREATE TABLE t (id INT PRIMARY KEY)", "GRANT ALL ON shop.* TO app"]).await?;
+        source.run(&["SET GLOBAL local_infile = ON"]).await?;
+        let settings = cluster.dir().join("settings.yaml");
+        std::fs::write(&settings, "apiVersion: shardline/v1\nsettings:\n  local_infile: true\n")?;
+        crate::operations::ends_with(
+            &cluster,
+            0,
+            &["apply", "-f", &settings.display().to_string(), "--yes"],
+        )
+        .await?;
+
+        let file = cluster.dir().join("rows.txt");
+        std::fs::write(&file, "1\n2\n")?;
+        let load = format!("LOAD DATA LOCAL INFILE '{}' REPLACE INTO TABLE t", file.display());
+        let repeat = async |statements: &[&str]| {
+            let handler = mysql_async::WhiteListFsHandler::new([file.clone()]);
+            let mut client =
+                log_in(cluster.options().local_infile_handler(Some(handler)), "app").await?;
+            tokio::time::timeout(HANG, sql::run(&mut client, &statements.repeat(50))).await?
+        };
+        let loads = [load.as_str()];
+        tokio::try_join!(
+            repeat(&loads),
+            repeat(&["LOCK TABLES t WRITE", "LOCK TABLES t READ", "UNLOCK TABLES"])
+        )?;
+        assert_eq!(
+            sql::value(&mut source.server.connect().await?, "SELECT SUM(id) FROM shop.t").await?,
+            "3"
+        );
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_checked_statement_commits_and_leaves_no_lock() -> Result<()> {
         let setup = [
             "CREATE TABLE t (id INT PRIMARY KEY)",
@@ -260,7 +295,10 @@ mod slow {
                 "INSERT INTO t SELECT MAX(id) FROM c",
             ],
             &["SET autocommit = 0", "SELECT f()", "INSERT INTO v VALUES (7)", "SET autocommit = 1"],
-            &["INSERT INTO t VALUES (8)", "SELECT *, f() FROM v"],
+            &[
+                "INSERT INTO t WITH m AS (SELECT MAX(id) id FROM t) SELECT id + 1 FROM m",
+                "SELECT *, f() FROM v",
+            ],
         ];
         for (done, script) in scripts.into_iter().enumerate() {
             sql::run(&mut client, script).await?;

@@ -84,6 +84,13 @@ impl MetadataLocks {
         }
 
         self.begin(session, check, tables.has_write_lock()).await?;
+        if keeper != Keeper::Aside {
+            // A later LOCK TABLES or cutover must wait for these locks, and not the statement for it.
+            session.enter_shard(source, catalog.epoch);
+            if tables.has_write_lock() {
+                session.exec.registration.set_writing(true);
+            }
+        }
         let base_tables = self.lock_tables(session, source, &tables, catalog).await?;
         for name in functions {
             match self.query(session, source, &function_query(&name)).await? {
