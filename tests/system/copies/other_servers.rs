@@ -84,6 +84,8 @@ mod slow {
             "CREATE DATABASE d COLLATE utf8mb4_general_ci",
             "CREATE TABLE d.plain (id INT PRIMARY KEY, j JSON)",
             r#"INSERT INTO d.plain VALUES (1, '[1.25, 0.12345678901234568, 5000000000, "2020-01-02"]'), (2, NULL)"#,
+            "CREATE TABLE d.computed (id INT PRIMARY KEY, day DATE, j JSON AS (JSON_ARRAY(day)))",
+            "INSERT INTO d.computed (id, day) VALUES (1, '2020-01-02')",
             "CREATE TABLE d.typed (id INT PRIMARY KEY, j JSON)",
             "INSERT INTO d.typed VALUES (1, '[]'), (2, JSON_OBJECT('amount', 1.50))",
         ];
@@ -102,7 +104,7 @@ mod slow {
         ];
         let refusal = ends_with(&target, 1, &restore).await?;
         ensure!(
-            refusal.contains("d.typed loses the JSON_TYPE") && refusal.contains("(1 such"),
+            refusal.contains("loses the JSON_TYPE") && refusal.contains("(2 such"),
             "{refusal}"
         );
         let mut client = target.connect().await?;
@@ -167,7 +169,7 @@ mod slow {
         ];
         let refusal = ends_with(&target, 1, &restore).await?;
         ensure!(
-            refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(1 such"),
+            refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(2 such"),
             "{refusal}"
         );
         json(&target, &[&restore[..], &["--force"]].concat()).await?;

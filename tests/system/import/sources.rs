@@ -319,7 +319,11 @@ async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
             "{refusal}"
         );
     }
-    source.run(&["UPDATE shop.t SET `j` = CAST(`j` AS CHAR)"]).await?;
+    let computed = "ALTER TABLE shop.t ADD g JSON AS (JSON_ARRAY(id * 1.5))";
+    source.run(&["UPDATE shop.t SET `j` = CAST(`j` AS CHAR)", computed]).await?;
+    let refusal = import.ends_with(1, cutover).await?;
+    ensure!(refusal.contains("shop.t.g is left out"), "{refusal}");
+    source.run(&["ALTER TABLE shop.t DROP g"]).await?;
     import.ends_with(0, cutover).await?;
     import.ends_with(0, "rollback 1 --yes").await?;
 

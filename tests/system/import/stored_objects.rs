@@ -276,6 +276,9 @@ mod slow {
             "CREATE DEFINER = weak PROCEDURE owned() DO 1",
             "CREATE DEFINER = weak VIEW untouched (a) AS SELECT fee()",
             "CREATE DEFINER = weak VIEW taken AS SELECT 1 x",
+            "CREATE VIEW merged AS SELECT id FROM t",
+            "CREATE PROCEDURE commented() DO 1",
+            "CREATE EVENT kept ON SCHEDULE EVERY 1 DAY STARTS '2037-01-01' DISABLE DO DO 1",
             MAY_DROP_ANY,
             "GRANT SELECT, EXECUTE ON shop.* TO weak",
         ];
@@ -300,6 +303,9 @@ mod slow {
             "CREATE TRIGGER stray BEFORE INSERT ON t FOR EACH ROW SET NEW.v = 9",
             "CREATE VIEW added AS SELECT 1 x",
             "ALTER TABLE t ADD KEY (v)",
+            "ALTER ALGORITHM = TEMPTABLE VIEW merged AS SELECT id FROM t",
+            "ALTER PROCEDURE commented COMMENT 'c'",
+            "ALTER EVENT kept ON COMPLETION PRESERVE",
             "CREATE OR REPLACE DEFINER = migrator VIEW taken AS SELECT 1 x",
         ];
         source.run(&direct).await?;
@@ -307,7 +313,7 @@ mod slow {
         let status = import.ends_with(0, "rollback 1 --yes").await?;
         // Only the binlog names a dropped object, or a table.
         ensure!(
-            status.matches("definition prevails").count() == 6 + usize::from(are_logged),
+            status.matches("definition prevails").count() == 9 + usize::from(are_logged),
             "{status}"
         );
         ensure!(status.contains("A client altered shop.t") == are_logged, "{status}");

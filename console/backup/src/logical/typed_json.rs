@@ -11,16 +11,30 @@ use shardline_admin::error::OperationError;
 use shardline_codec::other_family::TYPED_JSON;
 use std::sync::Arc;
 
-/// Returns a note for each table that has one.
+/// Returns a note for each table that has one, or may have.
 pub(super) async fn notes(
     kept: &Arc<StoredBackup>,
     progress: &Arc<Progress>,
 ) -> Result<Vec<String>, OperationError> {
     let found = value_search::find(kept, progress, tests).await?;
-    let tables = kept.manifest.tables.iter().zip(found).filter(|(_, has_any)| *has_any);
+    let tables = kept
+        .manifest
+        .tables
+        .iter()
+        .zip(found)
+        .filter(|(it, has_any)| *has_any || computes_documents(it));
     Ok(tables
         .map(|(it, _)| format!("on these servers, TABLE {} loses {TYPED_JSON}", it.full_name()))
         .collect())
+}
+
+/// The backup cannot show the types in generated documents.
+fn computes_documents(table: &TableEntry) -> bool {
+    table.content.rows > 0
+        && table
+            .definition()
+            .columns()
+            .any(|it| it.type_name == "json" && it.expression().is_some())
 }
 
 fn tests(table: &TableEntry) -> Vec<ColumnTest> {

@@ -80,12 +80,16 @@ impl Link {
         }
 
         match (find(&mut self.origin, kind, name).await?, present) {
-            (Some((name, _)), _) => {
+            (Some((name, _)), present) => {
+                let is_enabled = kind == ObjectKind::Event
+                    && present.is_some_and(|(_, status)| status == "ENABLED");
+                let status =
+                    if is_enabled { ", and so does its status after a rollback" } else { "" };
                 job.checkpoint.has_stale_list = true;
                 if job.checkpoint.stale.insert((kind, name.clone())) {
                     job.note(format!(
                         "A client changed {} {name} on the old server after the cutover. The cluster's \
-                         definition prevails.",
+                         definition prevails{status}.",
                         kind.word()
                     ));
                 }

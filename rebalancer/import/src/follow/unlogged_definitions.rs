@@ -29,13 +29,13 @@ const DEFINITIONS: [(&str, &str, &str, &str); 4] = [
         "routines",
         "routine_schema",
         "LOWER(routine_type), routine_name",
-        "routine_definition, created, definer, security_type, sql_mode, dtd_identifier, is_deterministic, sql_data_access",
+        "routine_definition, created, definer, security_type, sql_mode, dtd_identifier, is_deterministic, sql_data_access, routine_comment",
     ),
     (
         "events",
         "event_schema",
         "'event', event_name",
-        "event_definition, definer, sql_mode, status, execute_at, interval_value, interval_field, starts, ends",
+        "event_definition, definer, sql_mode, status, execute_at, interval_value, interval_field, starts, ends, time_zone, on_completion, event_comment",
     ),
     ("triggers", "trigger_schema", "'trigger', trigger_name", "action_statement"),
 ];
@@ -117,13 +117,31 @@ impl Link {
                     .join(", ")
                 );
                 for row in self.target.texts::<4>(&sql).await? {
-                    let checksum = xxh3_64(row.join("\0").as_bytes());
+                    let mut text = row.join("\0");
                     let [found_in, kind, name, _] = row;
-                    let kind = ObjectKind::named(&kind).filter(|_| found_in == *database);
-                    all.extend(kind.map(|kind| (checksum, (kind, Name(found_in, name)))));
+                    let Some(kind) = ObjectKind::named(&kind).filter(|_| found_in == *database)
+                    else {
+                        continue;
+                    };
+                    let name = Name(found_in, name);
+                    if kind == ObjectKind::View {
+                        text += &self.view_algorithm(&name).await?;
+                    }
+                    all.insert(xxh3_64(text.as_bytes()), (kind, name));
                 }
             }
         }
         Ok(all)
+    }
+
+    /// MySQL's `information_schema` lacks it. It is empty for a view that cannot be shown.
+    async fn view_algorithm(&mut self, view: &Name) -> Result<String> {
+        let shown =
+            match self.target.texts::<2>(&format!("SHOW CREATE VIEW {}", view.quoted())).await {
+                Err(error) if error.is_rejection() => Vec::new(),
+                shown => shown?,
+            };
+        let algorithm = shown.first().and_then(|[_, create]| create.split(' ').nth(1));
+        Ok(algorithm.filter(|it| *it != "ALGORITHM=UNDEFINED").unwrap_or_default().to_owned())
     }
 }

@@ -34,20 +34,20 @@ impl Link {
             return Ok(());
         }
         let columns = self.origin.schema(name).await?.columns.into_iter();
-        let documents = Vec::from_iter(
-            columns
-                .filter(|it| it.data_type == "json" && it.generated != Generated::Virtual)
-                .map(|it| it.name),
-        );
-
-        for column in documents {
-            if self.has_typed_value(table, &column, tracker).await? {
-                let quoted = quote_identifier(&column);
-                let reason = format!(
-                    "MariaDB lacks {TYPED_JSON}; use MySQL shards, or SET {quoted} = CAST({quoted} AS CHAR) on the source"
-                );
-                tracker.job.leave_out(JSON_TYPES, format!("{name}.{column}"), reason);
+        for column in columns.filter(|it| it.data_type == "json") {
+            if !self.has_typed_value(table, &column.name, tracker).await? {
+                continue;
             }
+            let quoted = quote_identifier(&column.name);
+            let remedy = match column.generated {
+                Generated::Virtual | Generated::Stored => {
+                    "cast them to CHAR in the column's expression".to_owned()
+                }
+                _ => format!("SET {quoted} = CAST({quoted} AS CHAR)"),
+            };
+            let reason =
+                format!("MariaDB lacks {TYPED_JSON}; use MySQL shards, or {remedy} on the source");
+            tracker.job.leave_out(JSON_TYPES, format!("{name}.{}", column.name), reason);
         }
         Ok(())
     }
