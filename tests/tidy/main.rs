@@ -1,6 +1,7 @@
-//! Repository checks: crate dependencies, documentation links, file headers and file lengths.
+//! Repository checks: crate dependencies and their licences, documentation links, file headers and file lengths.
 
 mod crates;
+mod dependencies;
 mod files;
 mod folders;
 mod full_run;
