@@ -23,6 +23,7 @@ pub(crate) mod snapshots;
 pub(crate) mod source_triggers;
 mod staged_write;
 pub(crate) mod statement;
+pub(crate) mod statement_context;
 mod strict;
 mod tracking;
 pub(crate) mod transaction;

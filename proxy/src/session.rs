@@ -71,13 +71,6 @@ pub(crate) struct Session {
     definer: Option<String>,
     /// Caches whether the account is exempt from privilege checks.
     known_rights: Option<pipeline::privileges::CachedExemption>,
-    /// Disables evaluating the running statement's uncorrelated subqueries first.
-    answers_whole: bool,
-    /// The running statement was derived from one whose privileges are already checked, as by
-    /// inlining its views.
-    views_inlined: bool,
-    /// The hash of the running statement, if its system tables are already filtered.
-    filtered_text: Option<u64>,
     /// The authentication challenge from the handshake, for COM_CHANGE_USER.
     scramble: Scramble,
     /// The client character set, if it is ASCII-unsafe and must be transcoded to UTF-8.
@@ -90,7 +83,7 @@ pub(crate) struct Session {
     functions: Vec<TableName>,
     /// `None` until the running statement evaluates an expression or interprets a function.
     subquery_reads: Option<statements::procedure::subqueries::SubqueryReads>,
-    row_by_row: pipeline::row_by_row::RowByRow,
+    running_writes: pipeline::write_steps::RunningWrites,
     /// For an import's own session, the proxy's incarnation in which it began.
     importer: Option<Incarnation>,
     /// Whether it runs an event, whose result sets nobody reads.
@@ -150,16 +143,13 @@ impl Session {
             roles: Vec::new(),
             definer: None,
             known_rights: None,
-            answers_whole: false,
-            views_inlined: false,
-            filtered_text: None,
             scramble,
             wide: None,
             table_lock: None,
             called: Vec::new(),
             functions: Vec::new(),
             subquery_reads: None,
-            row_by_row: Default::default(),
+            running_writes: Default::default(),
             importer: None,
             discards_results: false,
             handlers: Default::default(),

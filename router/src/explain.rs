@@ -37,6 +37,7 @@ impl Plan {
             Self::Compute(compute) => compute.explain(f, name),
             Self::Write(write) => write.explain(f, name),
             Self::StagedWrite(rehearsal) => rehearsal.explain(f, name),
+            Self::Steps(plan) => plan.fmt(f),
             Self::Ddl(ddl) => ddl.fmt(f),
             Self::Session(SessionStatement::ShowWhere { show, condition }) => {
                 let [show, condition] = [show, condition].map(|text| String::from_utf8_lossy(text));

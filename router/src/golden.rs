@@ -20,19 +20,24 @@ use shardline_model::{
 };
 use std::{fmt::Write, path::Path, sync::Arc};
 
-struct Case {
-    mode: SqlMode,
-    database: Option<String>,
-    sql: String,
+pub(crate) struct Case {
+    pub(crate) mode: SqlMode,
+    pub(crate) database: Option<String>,
+    pub(crate) triggers: Vec<String>,
+    pub(crate) sql: String,
 }
 
-fn check(file: &str, render: impl Fn(&Case) -> String) {
+pub(crate) fn check(file: &str, render: impl Fn(&Case) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata").join(file);
     let text = std::fs::read_to_string(&path).unwrap();
     let mut actual = String::new();
     for block in text.split("\n\n").filter(|block| !block.trim().is_empty()) {
-        let mut case =
-            Case { mode: SqlMode::default(), database: Some("bank".into()), sql: String::new() };
+        let mut case = Case {
+            mode: SqlMode::default(),
+            database: Some("bank".into()),
+            triggers: Vec::new(),
+            sql: String::new(),
+        };
         let mut lines = Vec::new();
         for line in block.lines() {
             if let Some(sql) = line.strip_prefix("> ") {
@@ -42,6 +47,7 @@ fn check(file: &str, render: impl Fn(&Case) -> String) {
                     ("mode", mode) => case.mode = SqlMode::parse(mode).unwrap(),
                     ("database", "") => case.database = None,
                     ("database", name) => case.database = Some(name.into()),
+                    ("trigger", trigger) => case.triggers.push(trigger.into()),
                     other => panic!("unknown option {other:?} in {file}"),
                 }
             } else if !line.starts_with('#') {

@@ -85,6 +85,7 @@ pub fn confine(plan: &mut Plan, shard: ShardId) -> Result<bool, Refusal> {
         }
         Plan::Compute(_)
         | Plan::StagedWrite(_)
+        | Plan::Steps(_)
         | Plan::Ddl(_)
         | Plan::Session(_)
         | Plan::Rewrite(..)

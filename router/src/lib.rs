@@ -61,4 +61,5 @@ pub mod template;
 pub mod variable_hints;
 pub mod view;
 mod word;
+pub mod write_plan;
 pub mod write_statement;

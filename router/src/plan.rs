@@ -50,6 +50,8 @@ pub enum Plan {
     Write(Write),
     /// A staged write: it runs on copies of the rows, then the changes are applied to the shards.
     StagedWrite(Box<StagedWrite>),
+    /// A write whose steps the proxy runs, since no server can enforce its constraints or fire its triggers.
+    Steps(std::sync::Arc<crate::write_plan::WritePlan>),
     /// A schema change on all shards.
     Ddl(Ddl),
     /// Handled by the session.
@@ -273,6 +275,8 @@ pub struct Refusal {
     pub hint: String,
     /// The rewrite after which the statement could be planned.
     pub(crate) rewrite: Option<Rewrite>,
+    /// Whether it applies only if the write has no [`Plan::Steps`].
+    pub(crate) needs_steps: bool,
 }
 
 /// How the session must rewrite a statement before it can be planned.
@@ -288,10 +292,6 @@ pub enum Rewrite {
     ConvertNames,
     /// Resolve its executable comments: [`crate::normalize`].
     Normalize,
-    /// Split a write into statements on single rows: [`crate::write_statement`].
-    RowByRow,
-    /// Run a write with `foreign_key_checks` off: [`WriteEffects::needs_checks_off`].
-    SkipChecks,
     /// Run the stored functions with side effects first: [`crate::side_effects`].
     CallFunctions,
     /// Set the variables that its hints name: [`crate::variable_hints`].
@@ -574,6 +574,7 @@ impl Plan {
             Plan::Single(_)
             | Plan::Ddl(_)
             | Plan::Session(_)
+            | Plan::Steps(_)
             | Plan::Rewrite(..)
             | Plan::Refuse(_) => false,
         }

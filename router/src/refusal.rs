@@ -22,14 +22,19 @@ impl Refusal {
         self.rewrite
     }
 
-    /// Marks a write as one that the session can run row by row.
-    pub(crate) fn unless_row_by_row(self) -> Self {
-        Self { rewrite: Some(Rewrite::RowByRow), ..self }
+    /// Marks a write as one whose steps the proxy can run.
+    pub(crate) fn unless_in_steps(self) -> Self {
+        Self { needs_steps: true, ..self }
+    }
+
+    /// Whether the write can still run as [`Plan::Steps`](crate::plan::Plan::Steps).
+    pub fn needs_steps(&self) -> bool {
+        self.needs_steps
     }
 
     /// A refusal with a MySQL error number, its reason, and what to do instead.
     pub fn new(code: u16, reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self { code, reason: reason.into(), hint: hint.into(), rewrite: None }
+        Self { code, reason: reason.into(), hint: hint.into(), rewrite: None, needs_steps: false }
     }
 
     /// Stops planning because the statement needs a rewrite. The router turns this into
@@ -41,9 +46,7 @@ impl Refusal {
             Rewrite::ExpandSearch => 1191,
             Rewrite::InlineParameters => 1210,
             Rewrite::ConvertNames => 1300,
-            Rewrite::RowByRow
-            | Rewrite::SkipChecks
-            | Rewrite::SetVariables
+            Rewrite::SetVariables
             | Rewrite::Normalize
             | Rewrite::FilterSystemTables
             | Rewrite::CallFunctions => NOT_SUPPORTED,

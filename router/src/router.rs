@@ -16,6 +16,7 @@ use crate::{
     session::{self, Prefix, Recognised},
     template::{BindInput, SessionValues, StatementDigest, Template, Waits},
     view::SessionView,
+    write_plan::WritePlan,
 };
 use shardline_model::catalog::Catalog;
 use std::sync::Arc;
@@ -99,8 +100,13 @@ impl Router {
             return Ok(template);
         }
         let (template, keep) = plan(sql, view, catalog, digest).or_else(|refusal| {
-            let Some(rewrite) = refusal.rewrite else { return Err(refusal) };
-            Ok((fixed(Plan::Rewrite(rewrite, refusal), AccessSet::default(), digest), false))
+            let steps = refusal.needs_steps.then(|| WritePlan::of(sql, view, catalog)).flatten();
+            let plan = match (steps, refusal.rewrite) {
+                (Some(steps), _) => Plan::Steps(Arc::new(steps)),
+                (None, Some(rewrite)) => Plan::Rewrite(rewrite, refusal),
+                (None, None) => return Err(refusal),
+            };
+            Ok((fixed(plan, AccessSet::default(), digest), false))
         })?;
         let named = StatementDigest::new(&digest.text, view.database);
         let hint = digest.hint.clone().map(|at| RoutingHint::parse(&digest.text[at], catalog));

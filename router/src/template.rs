@@ -3,6 +3,7 @@
 
 use crate::plan::{TableName, WriteEffects};
 use crate::side_effects::SideEffects;
+use crate::write_plan::WritePlan;
 use crate::{
     access_set::{self, AccessSet, AccessSetForm},
     conjunct::ValueRef,
@@ -31,6 +32,7 @@ mod clock;
 mod editor;
 mod read;
 mod system_schema;
+mod write;
 
 pub(crate) use editor::{Editor, alias};
 
@@ -182,6 +184,7 @@ pub struct Template {
     reads_clock: OnceLock<bool>,
     names_system_schema: OnceLock<bool>,
     effects: OnceLock<Option<Box<WriteEffects>>>,
+    write_plan: OnceLock<Option<Arc<WritePlan>>>,
     side_effects: Option<Box<SideEffects>>,
     hint: Option<RoutingHint>,
 }
@@ -217,6 +220,7 @@ impl Template {
             reads_clock,
             names_system_schema,
             effects,
+            write_plan: OnceLock::new(),
             side_effects: None,
             hint: None,
         }
@@ -229,7 +233,9 @@ impl Template {
             Plan::Single(single) => single.traits,
             Plan::Scatter(scatter) => scatter.traits,
             Plan::Compute(compute) => compute.statement.traits,
-            Plan::Write(_) => StatementTraits { writes: true, ..StatementTraits::default() },
+            Plan::Write(_) | Plan::Steps(_) => {
+                StatementTraits { writes: true, ..StatementTraits::default() }
+            }
             Plan::StagedWrite(rehearsal) => rehearsal.compute.statement.traits,
             Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
                 StatementTraits::default()
@@ -251,6 +257,7 @@ impl Template {
             reads_clock: OnceLock::new(),
             names_system_schema: OnceLock::new(),
             effects: OnceLock::new(),
+            write_plan: OnceLock::new(),
             side_effects: None,
             hint: None,
         }
@@ -365,15 +372,6 @@ impl Template {
         })
     }
 
-    /// Returns the effects of a write, which `analyze` computes on first use.
-    #[inline]
-    pub fn effects(
-        &self,
-        analyze: impl FnOnce(&[Arc<TableName>]) -> Option<WriteEffects>,
-    ) -> Option<&WriteEffects> {
-        self.effects.get_or_init(|| analyze(self.written_tables()).map(Box::new)).as_deref()
-    }
-
     /// Returns the tables that it writes.
     pub fn written_tables(&self) -> &[Arc<TableName>] {
         &self.access_set_form().written
@@ -480,7 +478,9 @@ impl Template {
     ) -> Result<Plan, BindError> {
         let refusal = match planner::insert::bind::bind(form, input, values, editor) {
             Err(BindError::Refused(refusal))
-                if refusal.is_sharding_limit() && refusal.rewrite.is_none() =>
+                if refusal.is_sharding_limit()
+                    && refusal.rewrite.is_none()
+                    && !refusal.needs_steps =>
             {
                 refusal
             }

@@ -1,4 +1,4 @@
-//! Takes an INSERT, REPLACE, UPDATE or DELETE apart, so that the proxy can run it row by row.
+//! Takes an INSERT, REPLACE, UPDATE or DELETE apart, so that the proxy can run its steps.
 
 pub mod replaced_rows;
 
@@ -75,6 +75,13 @@ pub struct Change {
     pub is_repeatable: bool,
     /// ORDER BY and LIMIT.
     pub order_and_limit: Sql,
+}
+
+impl Change {
+    /// Whether it has ORDER BY.
+    pub fn is_ordered(&self) -> bool {
+        self.order_and_limit.get(..5).is_some_and(|word| word.eq_ignore_ascii_case(b"ORDER"))
+    }
 }
 
 /// A table that an UPDATE or DELETE changes.
@@ -197,7 +204,7 @@ pub(crate) fn has_side_effects(pieces: &Pieces<'_>) -> bool {
 }
 
 /// Finds keywords outside parentheses.
-fn find(pieces: &Pieces<'_>, range: Range<usize>, words: &[&str]) -> Option<usize> {
+pub(crate) fn find(pieces: &Pieces<'_>, range: Range<usize>, words: &[&str]) -> Option<usize> {
     let mut at = range.start;
     while at < range.end {
         if pieces.are_words(at, words) {
@@ -209,7 +216,7 @@ fn find(pieces: &Pieces<'_>, range: Range<usize>, words: &[&str]) -> Option<usiz
     None
 }
 
-fn text(pieces: &Pieces<'_>, range: Range<usize>) -> Sql {
+pub(crate) fn text(pieces: &Pieces<'_>, range: Range<usize>) -> Sql {
     let mut sql = Vec::new();
     for at in range.clone() {
         if at > range.start && pieces.end_of(at) < pieces.start_of(at) {

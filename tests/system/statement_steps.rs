@@ -236,3 +236,68 @@ async fn a_procedure_on_one_shard_is_one_command_and_can_be_replaced() -> Result
     ensure!(sql::value(&mut client, "SELECT n FROM a WHERE id = 7").await? == "13");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn round_trips_of_batched_writes_do_not_grow_with_their_rows() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    let mut setup = vec![
+        "CREATE TABLE account (id INT PRIMARY KEY, balance INT) SHARD BY HASH (id)".to_owned(),
+        "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, account INT, amount INT) SHARD BY HASH (id)".to_owned(),
+        "CREATE TABLE node (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES node (id)) SHARD BY HASH (id)".to_owned(),
+        "INSERT INTO node VALUES (0, NULL)".to_owned(),
+    ];
+    for (event, row) in [("INSERT", "NEW"), ("UPDATE", "NEW"), ("DELETE", "OLD")] {
+        setup.push(format!(
+            "CREATE TRIGGER on_{event} AFTER {event} ON account FOR EACH ROW \
+             INSERT INTO history (account, amount) VALUES ({row}.id, {row}.balance)"
+        ));
+    }
+    sql::run(&mut client, &setup).await?;
+
+    // The rows of an UPDATE or DELETE fill three pages.
+    let rows = Vec::from_iter((1..=2_500).map(|id| format!("({id}, {})", id - 1))).join(",");
+    for statement in [
+        format!("INSERT INTO node VALUES {rows}"),
+        format!("INSERT INTO account VALUES {rows}"),
+        "UPDATE IGNORE account SET balance = balance + 1".to_owned(),
+        "DELETE FROM account".to_owned(),
+    ] {
+        let steps = analyze(&mut client, &statement).await?;
+        ensure!(steps.round_trips < 100, "{}: {} round trips", &statement[..19], steps.round_trips);
+    }
+    let appended =
+        sql::rows(&mut client, "SELECT COUNT(*), SUM(account - amount) FROM history").await?;
+    assert_eq!(appended, [["7500", "2500"]]);
+
+    let plan =
+        sql::rows(&mut client, "EXPLAIN SHARDING UPDATE account SET balance = 0").await?.concat();
+    ensure!(
+        plan.iter().any(|it| it.contains("fire trigger on_UPDATE (needs the proxy): appends to")),
+        "{plan:?}"
+    );
+    Ok(())
+}
+
+mod slow {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_update_with_a_trigger_reads_more_rows_than_fit_in_its_buffer() -> Result<()> {
+        let (_cluster, mut client) = with_tables(1).await?;
+        let setup = [
+            "CREATE TABLE wide (id INT PRIMARY KEY, n INT, body MEDIUMTEXT) SHARD BY HASH (id)",
+            "CREATE TABLE sizes (id INT PRIMARY KEY, length INT) SHARD BY HASH (id)",
+            "CREATE TRIGGER measure AFTER UPDATE ON wide FOR EACH ROW INSERT INTO sizes VALUES (OLD.id + 1, LENGTH(OLD.body))",
+        ];
+        sql::run(&mut client, &setup).await?;
+        let inserts = Vec::from_iter(
+            (0..140).map(|id| format!("INSERT INTO wide VALUES ({id}, 0, REPEAT('x', 500000))")),
+        );
+        sql::run(&mut client, &inserts).await?;
+
+        sql::run(&mut client, &["UPDATE wide SET n = 1"]).await?;
+        let found = sql::rows(&mut client, "SELECT COUNT(*), SUM(length) FROM sizes").await?;
+        assert_eq!(found, [["140", "70000000"]]);
+        Ok(())
+    }
+}

@@ -33,6 +33,8 @@ pub struct Frame {
     pub strings: StringSettings,
     /// The variables that have been assigned.
     pub assigned: BTreeSet<usize>,
+    /// If set, it collects the INSERT statements, which then do not run.
+    pub appended: Option<shardline_router::write_plan::appends::AppendedRows>,
     /// Index of the next instruction.
     pub at: usize,
     levels: Vec<Level>,
@@ -84,6 +86,7 @@ impl Frame {
             conversions: Vec::new(),
             strings: StringSettings::default(),
             assigned: BTreeSet::new(),
+            appended: None,
             at: 0,
             levels: Vec::new(),
             cursors: HashMap::new(),

@@ -2,7 +2,7 @@
 
 use crate::{
     BATCH_ROWS, Host, Run, Value,
-    row::{Reference, Row, TableInfo, any_key, key_of, positions},
+    row::{Reference, Row, TableInfo, any_key, key_of},
     sql::Expression,
 };
 use shardline_error::SqlError;
@@ -11,6 +11,7 @@ use shardline_model::{
     details::ReferentialAction,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_router::write_plan::{batching::deletes_in_order, positions};
 use std::collections::BTreeSet;
 
 /// InnoDB's limit on nested referential actions, counting the statement's own change.
@@ -64,28 +65,78 @@ fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
     (is_string && length_max > limit).then(|| format!("CHAR_LENGTH({}) > {limit}", value.sql()))
 }
 
+/// Returns those keys of the rows that they did not have in `old`, which is empty for new rows.
+fn changed_keys(rows: &[&Row], old: &[Row], columns: &[usize]) -> Vec<Vec<Value>> {
+    let differs = |(at, row): &(usize, &&Row)| {
+        old.get(*at).is_none_or(|old| columns.iter().any(|it| old[*it] != row[*it]))
+    };
+    keys_of(&Vec::from_iter(rows.iter().enumerate().filter(differs).map(|(_, row)| *row)), columns)
+}
+
 impl<H: Host> Run<'_, H> {
-    /// Checks the constraints of rows that were inserted, or of one that was `old` before.
+    /// Checks the constraints of rows that were inserted, or that were `old` before.
     pub(crate) async fn check_new(
         &mut self,
         info: &TableInfo,
         rows: &[&Row],
-        old: Option<&Row>,
+        old: &[Row],
     ) -> Result<(), H::Failure> {
-        let changed = |columns: &[usize]| {
-            let differs =
-                |row: &&&Row| old.is_none_or(|old| columns.iter().any(|at| old[*at] != row[*at]));
-            keys_of(&rows.iter().filter(differs).copied().collect::<Vec<_>>(), columns)
-        };
-        if let Some(id) = info.checked_id {
-            self.check_ids(info, id, &changed(&[id])).await?;
-        }
+        self.check_ids(info, rows, old).await?;
+        self.check_parents(info, rows, old).await
+    }
+
+    /// Locks the parents of rows that were inserted, or that were `old` before.
+    pub(crate) async fn check_parents(
+        &mut self,
+        info: &TableInfo,
+        rows: &[&Row],
+        old: &[Row],
+    ) -> Result<(), H::Failure> {
         for parent in &info.parents {
-            for keys in changed(&parent.columns).chunks(BATCH_ROWS) {
+            let mut keys = changed_keys(rows, old, &parent.columns);
+            if old.is_empty() && rows.len() > 1 && parent.key.references(&info.table) {
+                // The batch's own rows are locked already.
+                let own = BTreeSet::from_iter(keys_of(
+                    rows,
+                    &positions(&info.table, &parent.key.parent_columns),
+                ));
+                keys.retain(|key| !own.contains(key));
+            }
+            for keys in keys.chunks(BATCH_ROWS) {
                 self.lock_parents(info, parent, keys).await?;
             }
         }
         Ok(())
+    }
+
+    /// Whether each of these rows, which are not inserted yet, finds its parents in its own table: in an
+    /// earlier one of them, in itself, or in a row that exists. It locks the last kind.
+    pub(crate) async fn has_earlier_parents(
+        &mut self,
+        info: &TableInfo,
+        rows: &[Row],
+    ) -> Result<bool, H::Failure> {
+        for parent in info.parents.iter().filter(|it| it.key.references(&info.table)) {
+            let referenced = positions(&info.table, &parent.key.parent_columns);
+            let (mut earlier, mut outside) = (BTreeSet::new(), BTreeSet::new());
+            for row in rows {
+                earlier.extend(key_of(row, &referenced));
+                outside.extend(key_of(row, &parent.columns).filter(|key| !earlier.contains(key)));
+            }
+            if !outside.is_disjoint(&earlier) {
+                return Ok(false);
+            }
+
+            for keys in Vec::from_iter(outside).chunks(BATCH_ROWS) {
+                match self.lock_parents(info, parent, keys).await {
+                    Err(failure) if H::error_of(&failure).is_some_and(is_violation) => {
+                        return Ok(false);
+                    }
+                    locked => locked?,
+                }
+            }
+        }
+        Ok(true)
     }
 
     async fn lock_parents(
@@ -120,13 +171,15 @@ impl<H: Host> Run<'_, H> {
         Ok(())
     }
 
-    /// Fails if one of these explicit ids is in two rows.
-    async fn check_ids(
+    /// Fails if the explicit id that one of these rows has got is in two rows.
+    pub(crate) async fn check_ids(
         &mut self,
         info: &TableInfo,
-        column: usize,
-        ids: &[Vec<Value>],
+        rows: &[&Row],
+        old: &[Row],
     ) -> Result<(), H::Failure> {
+        let Some(column) = info.checked_id else { return Ok(()) };
+        let ids = changed_keys(rows, old, &[column]);
         let ids: BTreeSet<i128> = ids.iter().flatten().filter_map(Value::integer).collect();
         let Some(highest) = ids.last() else { return Ok(()) };
         self.host.claim_ids(info.table.id, u64::try_from(*highest).unwrap_or(0)).await?;
@@ -311,7 +364,8 @@ impl<H: Host> Run<'_, H> {
         let rows =
             self.read(child, condition, &format!("{} FOR UPDATE", child.key_order(""))).await?;
         let rows: Vec<&Row> = rows.iter().collect();
-        for rows in rows.chunks(self.batch_rows(child)) {
+        let is_ordered = !child.has_primary_key() || deletes_in_order(&child.table, catalog);
+        for rows in rows.chunks(if is_ordered { 1 } else { child.located_rows_max() }) {
             let sql = delete(&child.locate(rows)) + child.limit();
             if self.host.write(sql.as_bytes()).await?.affected > 0 {
                 self.after_delete(child, rows).await?;
@@ -354,25 +408,5 @@ impl<H: Host> Run<'_, H> {
             return self.host.write(&sql).await.map(drop);
         }
         self.update_each(child, condition, &assignments).await.map(drop)
-    }
-
-    /// Returns how many rows may be deleted at once: one, if deleting a row can affect the others.
-    pub(crate) fn batch_rows(&self, info: &TableInfo) -> usize {
-        let (mut seen, mut open) = (BTreeSet::new(), vec![info.table.as_ref()]);
-        let (mut restricting, mut changed) = (BTreeSet::new(), BTreeSet::new());
-        while let Some(table) = open.pop() {
-            for (child, key) in self.catalog.children_of(table) {
-                if key.on_delete == ReferentialAction::Restrict {
-                    restricting.insert(child.id);
-                } else {
-                    changed.insert(child.id);
-                }
-                if seen.insert(child.id) {
-                    open.push(child);
-                }
-            }
-        }
-        let is_ordered = seen.contains(&info.table.id) || !restricting.is_disjoint(&changed);
-        if is_ordered || !info.has_primary_key() { 1 } else { BATCH_ROWS / 5 }
     }
 }

@@ -1,8 +1,9 @@
 //! INSERT and REPLACE. Rows are written together and then checked, unless triggers, duplicates or a
-//! self-reference make their order matter.
+//! reference to a later row make their order matter.
 
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
+    batch::{Batch, Write},
     constraints::{DUPLICATE, is_violation},
     row::{Row, TableInfo},
     source_columns::SourceColumns,
@@ -16,6 +17,7 @@ use shardline_model::{
     sql::quote_identifier,
 };
 use shardline_router::shared_locks::with_shared_locks;
+use shardline_router::write_plan::positions;
 use shardline_router::write_statement::{Insert, Sql};
 
 /// The expression for each column of a new row; `None` for its default.
@@ -102,7 +104,16 @@ impl<H: Host> Run<'_, H> {
         for row in rows.iter_mut() {
             self.evaluate_in_order(insert, row).await?;
         }
-        if let Some(outcome) = self.insert_together(insert, info, rows).await? {
+        let is_upsert = insert.replaces || !insert.on_duplicate.is_empty();
+        let is_ordered = info.has_triggers(RowEvent::Insert)
+            || (is_upsert && !info.table.triggers().is_empty())
+            || (rows.len() > 1 && info.references_itself());
+        let together = if is_ordered {
+            Box::pin(self.insert_batch(insert, info, rows)).await?
+        } else {
+            self.insert_together(insert, info, rows).await?
+        };
+        if let Some(outcome) = together {
             let is_generated =
                 outcome.affected == rows.len() as u64 && self.generates_id(info, &rows[0]);
             total.add_rows(&outcome, rows.len(), is_generated);
@@ -195,6 +206,71 @@ impl<H: Host> Run<'_, H> {
         Some(known)
     }
 
+    /// Passes rows with triggers or a self-reference through their steps together, if the plan and their
+    /// values allow it.
+    async fn insert_batch(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        rows: &mut [NewRow],
+    ) -> Result<Option<Outcome>, H::Failure> {
+        let Some(change) = self.batched_change(info, RowEvent::Insert, rows.len()).await else {
+            return Ok(None);
+        };
+        // A subquery could read an earlier row, or what its triggers have appended.
+        if has_subquery(insert, rows) {
+            return Ok(None);
+        }
+
+        let own_keys = info.parents.iter().filter(|it| it.key.references(&info.table));
+        let referenced =
+            Vec::from_iter(own_keys.flat_map(|it| positions(&info.table, &it.key.parent_columns)));
+        let parents = info.parents.iter().flat_map(|it| &it.columns);
+        let mut needed = Vec::from_iter(
+            parents
+                .chain(&referenced)
+                .chain(&info.locator)
+                .chain(&info.table.auto_increment)
+                .copied(),
+        );
+        needed.sort_unstable();
+        needed.dedup();
+        // An error must come in its row's turn.
+        let mut rows = rows.to_vec();
+        match self.resolve(insert, &mut rows, &needed).await {
+            Err(failure) if H::error_of(&failure).is_some() => return Ok(None),
+            resolved => resolved?,
+        }
+
+        // Only the proxy's own ids of a whole statement are known without reading them.
+        let generated = rows.iter().filter(|row| self.generates_id(info, row)).count();
+        let generated_id = info
+            .table
+            .auto_increment
+            .filter(|_| generated == rows.len() && server_id(info).is_none());
+        let is_known = |at: &usize| !info.table.columns[*at].generated;
+        if (generated > 0 && generated_id.is_none()) || !needed.iter().all(is_known) {
+            return Ok(None);
+        }
+        let new = rows.iter().map(|row| {
+            let mut known = self.checked_values(info, row)?;
+            for at in referenced.iter().filter(|at| Some(**at) != generated_id) {
+                known[*at] = Some(known[*at].as_ref()?.stored_in(&info.table.columns[*at])?);
+            }
+            info.locator
+                .iter()
+                .all(|at| known[*at].is_some() || Some(*at) == generated_id)
+                .then_some(known)
+        });
+        let Some(new) = new.collect::<Option<Vec<Row>>>() else { return Ok(None) };
+        if !self.has_earlier_parents(info, &new).await? {
+            return Ok(None);
+        }
+
+        let write = Write::Insert { sql: insert_sql(info, false, false, &rows), generated_id };
+        self.run_batch(info, change, Batch { write, old: &[], new }).await
+    }
+
     /// Writes the rows with one statement, if that gives the same result as one at a time.
     async fn insert_together(
         &mut self,
@@ -218,11 +294,9 @@ impl<H: Host> Run<'_, H> {
             && !insert.on_duplicate.is_empty()
             && self.unique_keys(info).len() > 1
             && rows.iter().any(|row| !self.generates_id(info, row));
-        if !info.table.triggers().is_empty()
-            || has_two_keys
+        if has_two_keys
             || (info.table.depends_on_session()
                 && (insert.replaces || !insert.on_duplicate.is_empty()))
-            || (rows.len() > 1 && info.references_itself())
             || (insert.replaces && !info.children.is_empty())
             || insert.on_duplicate.iter().any(|(at, _)| is_constrained(at))
             || (handles_duplicates && (self.returning.is_some() || !info.has_primary_key()))
@@ -250,7 +324,7 @@ impl<H: Host> Run<'_, H> {
         sql.extend(self.returning.iter().flat_map(|list| [b" RETURNING ", *list].concat()));
         self.host.savepoint()?;
         let outcome = self.host.write(&sql).await?;
-        let checked = self.check_new(info, &values.iter().collect::<Vec<_>>(), None).await;
+        let checked = self.check_new(info, &values.iter().collect::<Vec<_>>(), &[]).await;
         // The row that violates a constraint may be skipped, or update another row instead.
         let is_undone = handles_duplicates
             && checked.as_ref().err().and_then(H::error_of).is_some_and(is_violation);
@@ -310,7 +384,7 @@ impl<H: Host> Run<'_, H> {
                     return Ok((self.update_duplicate(insert, info, &old, row).await?, false));
                 }
                 let returning = self.returning.take();
-                replaced += self.delete(info, vec![old]).await?;
+                replaced += self.delete(info, &[old]).await?;
                 self.returning = returning;
             }
             self.host.savepoint()?;
@@ -411,7 +485,7 @@ impl<H: Host> Run<'_, H> {
         let mut checked = new.clone();
         let is_foreign = |id: &usize| info.parents.iter().any(|it| it.columns.contains(id));
         generated.iter().filter(|id| !is_foreign(id)).for_each(|id| checked[*id] = None);
-        self.check_new(info, &[&checked], None).await?;
+        self.check_new(info, &[&checked], &[]).await?;
         Ok((outcome, Some(new)))
     }
 }

@@ -1,5 +1,5 @@
-//! Runs a write row by row, where one shard cannot enforce its foreign keys, fire its triggers or
-//! keep its explicit AUTO_INCREMENT values unique.
+//! Runs the steps of a [`WritePlan`], where one shard cannot enforce a write's foreign keys, fire its
+//! triggers or keep its explicit AUTO_INCREMENT values unique.
 //!
 //! The write becomes simple statements in the client's transaction. A [`Host`] runs them like any
 //! others, so routing, global indexes, moves and commit locks apply to each. The servers'
@@ -9,11 +9,11 @@
 //! conflicting writers, at least one therefore waits for the other and then sees its row.
 
 mod assigned_columns;
+mod batch;
 pub mod calls;
 mod cascaded_values;
 mod change;
 mod constraints;
-pub mod effects;
 mod exact_columns;
 pub mod handler;
 mod insert;
@@ -21,10 +21,10 @@ mod local_parents;
 pub mod old_values;
 mod quotients;
 mod row;
-mod same_key;
 mod source_columns;
 mod sql;
 pub mod trigger;
+mod update;
 mod update_time;
 mod upsert;
 
@@ -42,6 +42,7 @@ use shardline_model::{
 use shardline_programs::value::{TypedValue, Value};
 use shardline_router::{
     lexer::SqlMode,
+    write_plan::WritePlan,
     write_statement::{WriteBody, WriteStatement},
 };
 use std::{
@@ -59,6 +60,9 @@ pub trait Host {
     /// Why a statement failed.
     type Failure: From<SqlError>;
 
+    /// The unread rows of a query.
+    type Rows;
+
     /// Returns the error if only the statement failed, and the transaction continues.
     fn error_of(failure: &Self::Failure) -> Option<&SqlError>;
 
@@ -67,6 +71,16 @@ pub trait Host {
 
     /// Runs a query with expressions of the client, whose values may be stored.
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
+
+    /// Runs a query for columns of a table, whose result may be of any size.
+    async fn open_rows(&mut self, sql: &[u8]) -> Result<Self::Rows, Self::Failure>;
+
+    /// Returns up to `count` rows, and none only at the end.
+    async fn next_rows(
+        &mut self,
+        rows: &mut Self::Rows,
+        count: usize,
+    ) -> Result<Page, Self::Failure>;
 
     /// Fails if the last query had a warning that strict mode makes an error in a write.
     async fn check_strict_mode(&mut self) -> Result<(), Self::Failure>;
@@ -86,6 +100,22 @@ pub trait Host {
         program: &TriggerProgram,
         arguments: Vec<Argument>,
     ) -> Result<Vec<Option<Value>>, Self::Failure>;
+
+    /// Runs a trigger that only appends, once with each list of arguments, and joins its INSERT statements.
+    /// Returns false if one of those had a warning, which might have been an error for a single row.
+    async fn fire_appending(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        firings: Vec<Vec<Argument>>,
+    ) -> Result<bool, Self::Failure>;
+
+    /// Whether a rollback is known to undo the changes of a table.
+    async fn can_roll_back(&mut self, table: &Table) -> bool;
+
+    /// The distance between the AUTO_INCREMENT values that the proxy generates for one statement.
+    fn id_step(&self) -> u64;
 
     /// Makes sure that no proxy generates this AUTO_INCREMENT value, or a lower one, from now on.
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure>;
@@ -133,6 +163,14 @@ pub trait Host {
     fn warn(&mut self, error: &SqlError);
 }
 
+/// Some rows of a query.
+pub struct Page {
+    /// Their values.
+    pub rows: Vec<Vec<Value>>,
+    /// Whether each value stands for no other. If not, [`Host::query`] must read the rows again.
+    pub is_exact: bool,
+}
+
 /// The session settings that matter here.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -161,26 +199,37 @@ pub struct Outcome {
     pub is_skipped: bool,
 }
 
+/// One execution of a write.
+#[derive(Clone, Copy)]
+pub struct Request<'r> {
+    /// Its steps.
+    pub plan: &'r WritePlan,
+    /// Its expressions.
+    pub statement: &'r WriteStatement,
+    /// Its text, without parameter markers.
+    pub sql: &'r [u8],
+    /// The catalog that it was planned with.
+    pub catalog: &'r Catalog,
+    /// Its session's settings.
+    pub settings: Settings,
+}
+
 /// Runs a write. The caller must roll it back if this fails.
 ///
 /// # Errors
 /// The error that one server would return, or the host's.
-pub async fn run<H: Host>(
-    host: &mut H,
-    catalog: &Catalog,
-    settings: Settings,
-    (statement, sql): (&WriteStatement, &[u8]),
-) -> Result<Outcome, H::Failure> {
-    let mut run = Run::new(host, catalog, settings, statement);
-    match &statement.body {
+pub async fn run<H: Host>(host: &mut H, request: Request<'_>) -> Result<Outcome, H::Failure> {
+    let mut run = Run::new(host, request);
+    match &request.statement.body {
         WriteBody::Insert(insert) => Box::pin(run.insert(insert)).await,
-        WriteBody::Change(change) => Box::pin(run.change(change, sql)).await,
+        WriteBody::Change(change) => Box::pin(run.change(change, request.sql)).await,
     }
 }
 
-/// One execution of a write.
+/// The state of a running write.
 struct Run<'r, H> {
     host: &'r mut H,
+    plan: &'r WritePlan,
     catalog: &'r Catalog,
     settings: Settings,
     ignores: bool,
@@ -203,12 +252,11 @@ struct Run<'r, H> {
 impl<'r, H: Host> Run<'r, H> {
     fn new(
         host: &'r mut H,
-        catalog: &'r Catalog,
-        settings: Settings,
-        statement: &'r WriteStatement,
+        Request { plan, statement, catalog, settings, .. }: Request<'r>,
     ) -> Self {
         Self {
             host,
+            plan,
             catalog,
             settings,
             ignores: statement.ignores,
@@ -238,21 +286,7 @@ impl<'r, H: Host> Run<'r, H> {
     ) -> Result<Vec<usize>, H::Failure> {
         let mut assigned = Vec::new();
         for (trigger, program) in info.triggers(is_before, event) {
-            for at in program.variables.iter().filter(|it| it.is_new).map(|it| it.column) {
-                let value = new.get(at).and_then(Option::as_ref);
-                if let Some(members) = self.members_of_number(&info.table, at, value).await? {
-                    new[at] = Some(members);
-                }
-            }
-            let arguments = program.variables.iter().map(|variable| {
-                let row = if variable.is_new { &*new } else { old };
-                let value = row.get(variable.column).and_then(Option::as_ref);
-                let value = value.cloned().unwrap_or(Value::Null);
-                // Before a row is stored, its values may not have their columns' types yet.
-                let is_stored = !variable.is_new || (!is_before && info.has_primary_key());
-                Argument { value, is_stored, ignores_errors: self.ignores }
-            });
-            let arguments = arguments.collect();
+            let arguments = self.arguments(info, trigger, program, old, new).await?;
             self.has_run_program = true;
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;
             for (variable, value) in program.variables.iter().zip(results) {
@@ -265,6 +299,32 @@ impl<'r, H: Host> Run<'r, H> {
             }
         }
         Ok(assigned)
+    }
+
+    /// Returns the values of a trigger's `OLD` and `NEW` columns.
+    async fn arguments(
+        &mut self,
+        info: &TableInfo,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        old: &[Option<Value>],
+        new: &mut row::Row,
+    ) -> Result<Vec<Argument>, H::Failure> {
+        for at in program.variables.iter().filter(|it| it.is_new).map(|it| it.column) {
+            let value = new.get(at).and_then(Option::as_ref);
+            if let Some(members) = self.members_of_number(&info.table, at, value).await? {
+                new[at] = Some(members);
+            }
+        }
+
+        let arguments = program.variables.iter().map(|variable| {
+            let row = if variable.is_new { &new[..] } else { old };
+            let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
+            // Before a row is stored, its values may not have their columns' types yet.
+            let is_stored = !variable.is_new || (!trigger.is_before && info.has_primary_key());
+            Argument { value, is_stored, ignores_errors: self.ignores }
+        });
+        Ok(arguments.collect())
     }
 
     /// Ends the savepoint of one row. Under IGNORE, a violated constraint skips the row.

@@ -4,7 +4,7 @@
 //! Neither is used where that could change the result.
 
 use crate::{
-    BATCH_ROWS, Host, Run, Settings, Value,
+    BATCH_ROWS, Host, Request, Run, Value,
     change::{column_prefix, split_limit},
     row::TableInfo,
     sql::substitute,
@@ -18,7 +18,10 @@ use shardline_model::{
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode},
-    write_statement::{Change, Insert, Sql, Target, WriteBody, WriteStatement},
+    write_plan::generated_values::{
+        are_read, has_name, is_generated, may_break_replay, needs_stored_values,
+    },
+    write_statement::{Change, Insert, Sql, Target, WriteBody},
 };
 
 /// The highest LIMIT under which only the first rows are looked at.
@@ -26,22 +29,6 @@ const LIMIT_MAX: u64 = 50_000;
 /// Errors of a query that its write may not get: an unknown or ambiguous column, the syntax,
 /// `max_join_size`, the number of values, a limit of the proxy, and the rows of a scalar subquery.
 const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
-
-/// Whether the binary log may lack the values that an UPDATE or DELETE of the table replaces.
-pub(crate) fn are_omitted(table: &Table, mode: SqlMode) -> bool {
-    mode.is_mariadb() && table.has_unstable_columns()
-}
-
-/// Whether SQL may name a generated column of a table that depends on the time zone.
-pub(crate) fn are_read(table: &Table, sql: &[u8], mode: SqlMode) -> bool {
-    table.depends_on_session() && has_name(sql, mode, |name| is_generated(table, name))
-}
-
-fn has_name(sql: &[u8], mode: SqlMode, matches: impl Fn(&str) -> bool) -> bool {
-    Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
-        (0..tokens.len()).filter_map(|at| tokens.identifier(at)).any(|name| matches(&name))
-    })
-}
 
 /// The condition that the session would compute other values than a row has.
 pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {
@@ -76,36 +63,6 @@ pub fn differs_in<'t>(
     format!("NOT({})", equal.chain(["TRUE".to_owned()]).collect::<Vec<_>>().join(" AND "))
 }
 
-/// Whether a DELETE would test recomputed values, although a global index or an ownership filter needs stored ones.
-pub(crate) fn needs_stored_values(change: &Change, catalog: &Catalog, mode: SqlMode) -> bool {
-    mode.is_mariadb()
-        && !change.reads_others
-        && change.targets.iter().any(|target| {
-            let table = &target.table;
-            let is_indexed = are_read(table, &change.selection, mode)
-                && catalog.global_indexes_of(table.id).next().is_some();
-            target.assignments.is_empty()
-                && (is_indexed || is_filtered_by_generated_key(table, catalog))
-        })
-}
-
-/// Whether the table's ownership filter reads a column that another session may compute differently.
-pub(crate) fn is_filtered_by_generated_key(table: &Table, catalog: &Catalog) -> bool {
-    table.depends_on_session() && table.has_generated_shard_key() && catalog.has_unowned_rows(table)
-}
-
-/// Whether a replica would look for a target's rows by the values that this session computes. It compares whole
-/// rows if they have no key. On MariaDB, only a DELETE logs such values.
-pub(crate) fn may_break_replay(target: &Target, mode: SqlMode) -> bool {
-    let table = &target.table;
-    let is_given =
-        |name: &String| table.column(name).is_some_and(|it| !it.nullable && !it.generated);
-    table.depends_on_time_zone()
-        && (target.assignments.is_empty() || !mode.is_mariadb())
-        && table.primary_key().is_empty()
-        && !table.unique_keys.iter().any(|key| key.columns.iter().all(is_given))
-}
-
 /// The query for the fingerprints of all rows, without a WHERE clause.
 pub fn select_fingerprints(table: &Table) -> String {
     let is_timestamp = |column: &Column| column.type_name() == "timestamp";
@@ -133,12 +90,10 @@ pub struct PreparedWrite {
 /// The host's.
 pub async fn prepare<H: Host>(
     host: &mut H,
-    catalog: &Catalog,
-    settings: Settings,
-    statement: &WriteStatement,
-    sql: &[u8],
+    request: Request<'_>,
 ) -> Result<Option<PreparedWrite>, H::Failure> {
-    let mut run = Run::new(host, catalog, settings, statement);
+    let Request { statement, sql, .. } = request;
+    let mut run = Run::new(host, request);
     let prepared = match &statement.body {
         WriteBody::Change(change) => run.prepare_change(change, sql).await,
         WriteBody::Insert(insert) => run.prepare_upsert(insert, sql).await,
@@ -149,10 +104,6 @@ pub async fn prepare<H: Host>(
         }
         _ => prepared,
     }
-}
-
-fn is_generated(table: &Table, name: &str) -> bool {
-    table.column(name).is_some_and(|it| it.generated)
 }
 
 fn has_generated_index(table: &Table, catalog: &Catalog) -> bool {

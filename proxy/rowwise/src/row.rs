@@ -1,7 +1,6 @@
 //! Reading and identifying the rows of a table.
 
-use crate::old_values::is_filtered_by_generated_key;
-use crate::{Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
+use crate::{BATCH_ROWS, Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
@@ -9,8 +8,15 @@ use shardline_model::{
     details::{ForeignKey, RowEvent, Trigger},
     sql::{FLOAT_NEGATIVE_ZERO, quote_identifier, quote_qualified},
 };
-use shardline_router::{lexer::SqlMode, plan::ExactMatch};
-use std::{collections::BTreeSet, sync::Arc};
+use shardline_router::{
+    lexer::SqlMode,
+    plan::ExactMatch,
+    write_plan::{generated_values::is_filtered_by_generated_key, positions},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// Maximum number of expressions that one query evaluates.
 const EXPRESSIONS_MAX: usize = 500;
@@ -47,11 +53,6 @@ pub(crate) struct TableInfo {
     /// The AUTO_INCREMENT column, if its explicit values must be checked across shards.
     pub(crate) checked_id: Option<usize>,
     programs: Vec<TriggerProgram>,
-}
-
-/// Returns the positions of named columns.
-pub(crate) fn positions<N: AsRef<str>>(table: &Table, names: &[N]) -> Vec<usize> {
-    names.iter().filter_map(|name| table.column_index(name.as_ref())).collect()
 }
 
 /// Returns a row's values of some columns; `None` if one is NULL or unknown.
@@ -165,6 +166,32 @@ impl TableInfo {
         all.filter(move |(trigger, _)| trigger.is_before == is_before && trigger.event == event)
     }
 
+    /// Returns the trigger at this position of the table's.
+    pub(crate) fn trigger_at(&self, position: usize) -> (&Trigger, &TriggerProgram) {
+        (&self.table.triggers()[position], &self.programs[position])
+    }
+
+    /// Whether the text of its locator's values identifies a row.
+    pub(crate) fn has_plain_locator(&self) -> bool {
+        let is_plain = |at: &usize| {
+            !["timestamp", "enum", "set", "float", "json"]
+                .contains(&self.table.columns[*at].type_name())
+        };
+        self.has_primary_key() && self.locator.iter().all(is_plain)
+    }
+
+    /// How many rows one [condition](Self::locate) may name.
+    pub(crate) fn located_rows_max(&self) -> usize {
+        if self.listed_column().is_some() { BATCH_ROWS } else { BATCH_ROWS / 5 }
+    }
+
+    /// The locator, if it is one column whose values can stand in an IN list.
+    fn listed_column(&self) -> Option<usize> {
+        let [at] = self.locator[..] else { return None };
+        (self.has_primary_key() && self.table.columns[at].type_name().ends_with("int"))
+            .then_some(at)
+    }
+
     pub(crate) fn has_triggers(&self, event: RowEvent) -> bool {
         self.table.triggers().iter().any(|trigger| trigger.event == event)
     }
@@ -255,6 +282,13 @@ impl TableInfo {
 
     /// Builds the condition that matches these rows.
     pub(crate) fn locate(&self, rows: &[&Row]) -> String {
+        if let Some(at) = self.listed_column().filter(|_| rows.len() > 1)
+            && let Some(keys) =
+                rows.iter().map(|row| key_of(row, &[at])).collect::<Option<Vec<_>>>()
+        {
+            return any_key(&[&self.table.columns[at].name], &keys);
+        }
+
         let equal = |(at, value): (usize, &Value)| {
             let (name, column) = (self.quoted(at), &self.table.columns[at]);
             match value {
@@ -355,6 +389,42 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<Option<Row>, H::Failure> {
         let end = format!("{} FOR UPDATE", info.limit());
         Ok(self.read(info, &info.locate(&[row]), &end).await?.pop())
+    }
+
+    /// Reads rows again that are locked, or have just been written, and returns them in the same order.
+    pub(crate) async fn reread_all(
+        &mut self,
+        info: &TableInfo,
+        rows: &[Row],
+    ) -> Result<Vec<Row>, H::Failure> {
+        let mut all = Vec::with_capacity(rows.len());
+        for rows in rows.chunks(info.located_rows_max()) {
+            // A scan of another index would lock other rows too.
+            let (items, condition) = (info.select_list(""), info.locate(&Vec::from_iter(rows)));
+            let sql = format!(
+                "SELECT {items} FROM {} FORCE INDEX (PRIMARY) WHERE {condition} FOR UPDATE",
+                info.name
+            );
+            let found = self
+                .host
+                .query(sql.as_bytes())
+                .await?
+                .into_iter()
+                .map(|it| info.row(&mut it.into_iter()));
+            let mut found = BTreeMap::from_iter(
+                found.filter_map(|row| Some((key_of(&row, &info.locator)?, row))),
+            );
+
+            for row in rows {
+                // The server may print a key in another form.
+                let current = match key_of(row, &info.locator).and_then(|key| found.remove(&key)) {
+                    Some(current) => Some(current),
+                    None => self.reread(info, row).await?,
+                };
+                all.push(current.ok_or_else(|| info.row_not_found())?);
+            }
+        }
+        Ok(all)
     }
 
     /// Returns a row as it was stored, given the values of its locator, of which some were `assigned`.

@@ -10,7 +10,7 @@ use shardline_router::{
 use std::collections::BTreeSet;
 
 /// An expression that is assigned to a column.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Expression {
     pub(crate) sql: Sql,
     /// Its value, if it is a literal.

@@ -3,12 +3,13 @@
 use crate::{
     Host, Outcome, Run, Value,
     insert::{NewRow, new_rows},
-    row::{Row, TableInfo, key_of, positions},
+    row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
 };
 use shardline_model::details::RowEvent;
 use shardline_router::{
     lexer::SqlMode,
+    write_plan::positions,
     write_statement::{Insert, Sql},
 };
 use std::collections::BTreeMap;

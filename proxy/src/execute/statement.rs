@@ -6,6 +6,7 @@ use super::{
     outgoing::{Outgoing, Parameters},
     relay::ColumnOverrides,
     single::SingleRun,
+    statement_context::StatementContext,
 };
 use shardline_model::{id::ShardId, key::Literal};
 use shardline_router::plan::{ShardSql, Single};
@@ -20,6 +21,7 @@ pub(crate) struct Statement<'a> {
     /// The parameters as literals; `None` in the text protocol.
     pub(crate) literals: Option<&'a [Literal<'a>]>,
     pub(crate) position: Position,
+    pub(crate) context: StatementContext,
 }
 
 impl<'a> Statement<'a> {
@@ -30,12 +32,17 @@ impl<'a> Statement<'a> {
             parameters: Parameters::default(),
             literals: None,
             position,
+            context: StatementContext::default(),
         }
     }
 
     /// Returns this statement with `sql`, which has the parameters inlined, as its text.
     pub(crate) fn written_as<'b>(&self, sql: &'b [u8]) -> Statement<'b> {
-        Statement { protocol: self.protocol, ..Statement::text(sql, self.position) }
+        Statement {
+            protocol: self.protocol,
+            context: self.context,
+            ..Statement::text(sql, self.position)
+        }
     }
 }
 

@@ -20,6 +20,7 @@ use crate::{
         outgoing::Parameters,
         settings::is_hidden_database,
         statement::Statement,
+        statement_context::StatementContext,
     },
 };
 use bytes::Bytes;
@@ -77,19 +78,19 @@ impl Session {
             template = self.inline_views(sql, &catalog).await?.and_then(|(written, _)| {
                 self.check_text(sql, &catalog)?;
                 text = Cow::Owned(written);
-                self.template_of_any(&text, &catalog, &mut scratch)
+                self.template_of_any(&text, StatementContext::default(), &catalog, &mut scratch)
             });
         }
         let template = match template {
             Ok(template) => template,
-            Err(error) => return Err(self.refusal(error, sql, &catalog).await),
+            Err(error) => {
+                return Err(self.refusal(error, sql, StatementContext::default(), &catalog).await);
+            }
         };
         match template.rewrite() {
             None => {}
             Some((
                 Rewrite::ExpandSearch
-                | Rewrite::RowByRow
-                | Rewrite::SkipChecks
                 | Rewrite::SetVariables
                 | Rewrite::FilterSystemTables
                 | Rewrite::CallFunctions,
@@ -150,14 +151,22 @@ impl Session {
             }
             Some(Plan::Ddl(_)) => Arc::new(BackendStatement::local(Box::default())),
             Some(Plan::Rewrite(_, refusal) | Plan::Refuse(refusal)) => {
-                return Err(self.refusal(SqlError::refused(&refusal), sql, &catalog).await);
+                return Err(self
+                    .refusal(
+                        SqlError::refused(&refusal),
+                        sql,
+                        StatementContext::default(),
+                        &catalog,
+                    )
+                    .await);
             }
             Some(
                 Plan::Single(_)
                 | Plan::Scatter(_)
                 | Plan::Compute(_)
                 | Plan::Write(_)
-                | Plan::StagedWrite(_),
+                | Plan::StagedWrite(_)
+                | Plan::Steps(_),
             )
             | None => self.prepare_on_shard(sql, &catalog).await?,
         };
@@ -199,6 +208,7 @@ impl Session {
         &mut self,
         error: SqlError,
         sql: &[u8],
+        context: StatementContext,
         catalog: &Catalog,
     ) -> Failure {
         let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
@@ -209,7 +219,7 @@ impl Session {
             return error.into();
         }
         // The server's error would reveal tables that the account may not use.
-        if !self.views_inlined
+        if context.needs_privileges()
             && let Err(denied) = self.check_text(sql, catalog)
         {
             return denied.into();
@@ -298,6 +308,7 @@ impl Session {
             }
         }
         let statement = Statement {
+            context: StatementContext::default(),
             sql: &prepared.sql,
             protocol: Protocol::Binary,
             parameters: Parameters { types, values, long },

@@ -71,6 +71,8 @@ impl Metrics {
             Plan::Scatter(_) => self.scatter.increment(1),
             Plan::Compute(_) => self.compute.increment(1),
             Plan::Write(_) | Plan::StagedWrite(_) => self.write.increment(1),
+            // Each of its statements is counted.
+            Plan::Steps(_) => {}
             Plan::Ddl(_) => self.ddl.increment(1),
             Plan::Session(_) => self.session.increment(1),
             Plan::Rewrite(..) | Plan::Refuse(_) => self.refused.increment(1),

@@ -140,6 +140,7 @@ impl StatementObservation {
             Plan::StagedWrite(rehearsal) => self.on_shards(rehearsal.shards()),
             Plan::Single(Single { target: Target::Any, .. })
             | Plan::Session(SessionStatement::Call { .. })
+            | Plan::Steps(_)
             | Plan::Rewrite(..) => {}
             Plan::Ddl(_) | Plan::Session(_) | Plan::Refuse(_) => self.has_secrets = true,
         }

@@ -271,6 +271,18 @@ impl Distributed {
             .await
     }
 
+    /// Whether a table's engine is known to have transactions.
+    pub async fn is_transactional(
+        &self,
+        catalog: &Catalog,
+        shard: ShardId,
+        table: &Arc<TableName>,
+    ) -> bool {
+        let undo =
+            self.recovery.branch_resolver.checked.undo(&self.control, catalog, shard, table).await;
+        undo.is_ok_and(|it| !it.is_nontransactional())
+    }
+
     /// Starts a resolver for a commit that its coordinator could not finish, and holds `catalog`
     /// until it ends. `thread` is the backend connection that had the anchor's transaction.
     pub(crate) fn hand_over(

@@ -70,6 +70,12 @@ pub(crate) enum UndoRequirement {
     Nontransactional,
 }
 
+impl UndoRequirement {
+    pub(crate) fn is_nontransactional(&self) -> bool {
+        matches!(self, Self::Nontransactional)
+    }
+}
+
 /// Why a table definition is unavailable.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DefinitionError {

@@ -150,6 +150,8 @@ pub struct WriteEffects {
     pub checks_in_proxy: bool,
     /// A server would look for a parent row that is on another shard, although no key changes.
     pub needs_checks_off: bool,
+    /// For an INSERT, pairs of columns. If each row has equal values in them, its parents are on its shard.
+    pub local_parent_columns: Option<Vec<(usize, usize)>>,
     /// The statement is LOAD DATA.
     pub is_load: bool,
     /// A staged write would skip a trigger or a referential action.

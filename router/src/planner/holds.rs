@@ -299,6 +299,7 @@ pub(crate) fn plan_shards(plan: &Plan) -> SmallVec<ShardId, 4> {
         Plan::Single(Single { target: Target::Any, .. })
         | Plan::Ddl(_)
         | Plan::Session(_)
+        | Plan::Steps(_)
         | Plan::Rewrite(..)
         | Plan::Refuse(_) => SmallVec::new(),
     }

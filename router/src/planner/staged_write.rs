@@ -194,7 +194,7 @@ fn check(target: &WriteTarget, facts: &BoundStatement) -> Result<(), Refusal> {
             ),
             "add a primary key to the table, or add a shard key value to the WHERE clause",
         )
-        .unless_row_by_row());
+        .unless_in_steps());
     };
     let inexact = |name: &&String| table.column(name).is_none_or(|column| column.generated);
     match key.columns.iter().find(inexact) {

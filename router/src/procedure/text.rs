@@ -74,7 +74,7 @@ pub enum ValueForm {
 
 impl SqlTemplate {
     /// SQL without variables.
-    pub(super) fn plain(sql: &[u8]) -> Self {
+    pub fn plain(sql: &[u8]) -> Self {
         SqlTemplate { parts: vec![Part::Sql(sql.to_vec())], ..Self::default() }
     }
 

@@ -49,6 +49,7 @@ const FILES: &[(&str, &str)] = &[
     ("corners", include_str!("cases/corners.sql")),
     ("procedures", include_str!("cases/procedures.sql")),
     ("triggers", include_str!("cases/triggers.sql")),
+    ("batches", include_str!("cases/batches.sql")),
     ("charsets", include_str!("cases/charsets.sql")),
     ("errors", include_str!("cases/errors.sql")),
     ("conditions", include_str!("cases/conditions.sql")),

@@ -23,7 +23,11 @@ pub(crate) fn is_on_several(plan: &Plan) -> bool {
         // Existing rows get the default of a new column, and a converted value may get the time.
         Plan::Ddl(ddl) => matches!(ddl.kind, DdlKind::AlterTable { .. }),
         Plan::StagedWrite(write) => write.conflicts.as_ref().is_some_and(|it| it.probe.is_some()),
-        Plan::Single(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
+        Plan::Single(_)
+        | Plan::Steps(_)
+        | Plan::Session(_)
+        | Plan::Rewrite(..)
+        | Plan::Refuse(_) => false,
     }
 }
 

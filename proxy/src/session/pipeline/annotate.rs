@@ -3,12 +3,16 @@
 use super::{
     import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle},
-    replaced_rows, self_check, unlocked_reads,
+    replaced_rows, self_check,
+    server_checks::ServerChecks,
+    unlocked_reads,
+    write_route::no_steps,
 };
 use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         single::SingleRun,
+        statement_context::StatementContext,
         transaction::{commit::is_guarded, statement_timestamp, write_set::WriteSetEntry},
     },
     session::Session,
@@ -30,12 +34,15 @@ impl Session {
         &self,
         template: &Template,
         input: &BindInput<'_>,
+        context: StatementContext,
         bound: Result<Plan, BindError>,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
         let refused = |refusal| PlanObstacle::Refused(SqlError::refused(&refusal));
         let (mut plan, shard) = match (bound, template.hint().and_then(|hint| hint.shard)) {
             (Ok(plan), Some(shard)) => (plan, shard),
-            (Err(BindError::Refused(it)), _) if it.rewrite().is_none() => return Err(refused(it)),
+            (Err(BindError::Refused(it)), _) if it.rewrite().is_none() && !it.needs_steps() => {
+                return Err(refused(it));
+            }
             _ => return Err(refused(hint::not_confinable())),
         };
         // A server's own tables are not filtered by the account's privileges.
@@ -45,7 +52,7 @@ impl Session {
         if self.may_meet_moves(template) {
             self.check_moves(template, input, &plan)?;
         }
-        match self.annotate_plan(template, input, plan) {
+        match self.annotate_plan(template, input, context, plan) {
             Err(PlanObstacle::Rewrite(..)) => Err(refused(hint::not_confinable())),
             noted => noted.map(|noted| AnnotatedPlan { check: None, ..noted }),
         }
@@ -56,24 +63,30 @@ impl Session {
         &self,
         template: &Template,
         input: &BindInput<'_>,
+        context: StatementContext,
         mut plan: Plan,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
-        if self.would_reveal_definitions(template, input, &plan) {
+        if matches!(plan, Plan::Steps(_)) {
+            return Ok(AnnotatedPlan::of(plan));
+        }
+        if self.would_reveal_definitions(template, input, context, &plan) {
             let reason = "this statement cannot read information_schema with your privileges";
             let error = SqlError::not_supported(reason, "read it in a SELECT of its own");
             return Err(PlanObstacle::Rewrite(Rewrite::FilterSystemTables, error));
         }
-        if input.catalog.has_imports() && import::admit(self, (template, input), &mut plan)? {
-            let (note, reading, lookup, check) = (None, None, None, None);
-            return Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed: false });
+        if input.catalog.has_imports()
+            && import::admit(self, (template, input), context, &mut plan)?
+        {
+            return Ok(AnnotatedPlan::of(plan));
         }
         let reading = self.read_set(template, input, &plan);
-        let note = self.note(template, input, &plan);
+        let note = self.note(template, input, context, &plan);
+        let mut server_checks = ServerChecks::All;
         if template.traits().writes {
-            self.check_effects(
-                (template, input.sql, input.catalog),
-                Some((&mut plan, note.as_ref())),
-            )?;
+            match self.server_checks(template, input, context, &mut plan, note.as_ref()) {
+                Some(checks) => server_checks = checks,
+                None => return self.plan_steps(template, input.sql, input.catalog, no_steps()),
+            }
         }
         if note.as_ref().is_some_and(|it| it.logs_time_zone) {
             super::time_zone_log::require_fixed_zone(template, input.catalog)
@@ -86,7 +99,7 @@ impl Session {
             if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
         let timed = statement_timestamp::is_on_several(&plan)
             && (matches!(plan, Plan::Ddl(_)) || template.reads_clock(input));
-        Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed })
+        Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed, server_checks })
     }
 
     /// Returns the write set entry of a statement that writes or locks rows, for COMMIT or for the
@@ -95,6 +108,7 @@ impl Session {
         &self,
         template: &Template,
         input: &BindInput<'_>,
+        context: StatementContext,
         plan: &Plan,
     ) -> Option<WriteSetEntry> {
         let traits = template.traits();
@@ -102,8 +116,10 @@ impl Session {
             return self.note_of_locking_read(input.catalog);
         }
         let mut databases: SmallVec<Arc<str>, 1> = SmallVec::new();
-        let effects =
-            traits.writes.then(|| self.effects(template, input.sql, input.catalog)).flatten();
+        let effects = traits
+            .writes
+            .then(|| self.effects(template, input.sql, input.catalog, context))
+            .flatten();
         let related = effects.map_or(&[][..], |effects| &effects.related);
         let databases = match related {
             [] => template.touched_databases(),
@@ -123,6 +139,7 @@ impl Session {
             Plan::Single(Single { target: Target::Any, .. })
             | Plan::Scatter(_)
             | Plan::Compute(_)
+            | Plan::Steps(_)
             | Plan::Ddl(_)
             | Plan::Session(_)
             | Plan::Rewrite(..)
@@ -156,7 +173,7 @@ impl Session {
         let unlocked = written
             .and_then(|it| unlocked_reads::of_write(&self.exec, plan, it, effects, input.catalog));
         let replaced = written
-            .map(|it| replaced_rows::of_write(self, (template, input), plan, it))
+            .map(|it| replaced_rows::of_write(self, (template, input), context, plan, it))
             .unwrap_or_default();
         let note = WriteSetEntry {
             databases: databases.into(),
@@ -179,9 +196,11 @@ impl Session {
         catalog: &Arc<Catalog>,
         accept: impl FnOnce(&Plan, &dyn Fn() -> WriteSetEntry) -> Option<()>,
     ) -> Option<bool> {
+        let context = StatementContext::default();
         let mut scratch = Scratch::new();
         let is_small = sql.len() < large_statement::BYTES_MIN;
-        let template = is_small.then(|| self.template_of_any(sql, catalog, &mut scratch))?.ok()?;
+        let template =
+            is_small.then(|| self.template_of_any(sql, context, catalog, &mut scratch))?.ok()?;
         let is_governed = super::policy::needs_attention(&self.exec, &template, sql, catalog);
         if template.rewrite().is_some()
             || self.may_meet_moves(&template)
@@ -191,8 +210,11 @@ impl Session {
         {
             return None;
         }
-        let effects =
-            template.traits().writes.then(|| self.effects(&template, sql, catalog)).flatten();
+        let effects = template
+            .traits()
+            .writes
+            .then(|| self.effects(&template, sql, catalog, context))
+            .flatten();
         if template.side_effects().is_some() || effects.is_some_and(|effects| !effects.are_local())
         {
             return None;
@@ -203,12 +225,12 @@ impl Session {
         let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
         let plan = template.bind(&input).ok()?;
         if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql))
-            || self.would_reveal_definitions(&template, &input, &plan)
+            || self.would_reveal_definitions(&template, &input, context, &plan)
         {
             return None;
         }
         if template.traits().writes
-            && self.note(&template, &input, &plan).is_some_and(|it| {
+            && self.note(&template, &input, context, &plan).is_some_and(|it| {
                 it.unlocked.is_some() || it.logs_time_zone || !it.unlogged_uses.is_empty()
             })
         {
@@ -218,7 +240,13 @@ impl Session {
             let touches = template.touches(&input);
             WriteSetEntry {
                 databases: template.touched_databases().into(),
-                replaced: replaced_rows::of_write(self, (&template, &input), &plan, &touches),
+                replaced: replaced_rows::of_write(
+                    self,
+                    (&template, &input),
+                    context,
+                    &plan,
+                    &touches,
+                ),
                 touches: Some(touches),
                 ..WriteSetEntry::default()
             }

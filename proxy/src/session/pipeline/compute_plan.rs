@@ -4,6 +4,7 @@ use crate::{
     error::{SqlError, failure::Failure},
     execute::{
         statement::{Statement, single_run},
+        statement_context::StatementContext,
         transaction::{Chain, Verb, write_set::WriteSetEntry},
     },
     session::{
@@ -47,7 +48,11 @@ impl Session {
         // Subquery and outer query need one snapshot.
         let has_snapshot = self.exec.keeps_one_snapshot();
         let is_text = statement.literals.is_none_or(<[_]>::is_empty);
-        if !plan.first.is_empty() && !self.answers_whole && has_snapshot && is_text {
+        if !plan.first.is_empty()
+            && !statement.context.has_tried_subqueries
+            && has_snapshot
+            && is_text
+        {
             // Each step takes the current catalog, and enforces the read level itself.
             self.exec.client.end_ticket();
             drop(catalog);
@@ -76,7 +81,7 @@ impl Session {
             self.exec.transaction.begin_read();
         }
         let observed = self.exec.observed.clone();
-        let answered = match self.with_values(plan, statement.sql).await {
+        let answered = match self.with_values(plan, statement).await {
             Ok(None) => None,
             Ok(Some(text)) => {
                 let statement = Statement { sql: &text, ..*statement };
@@ -94,24 +99,23 @@ impl Session {
         if let Some(answered) = answered {
             return answered;
         }
-        self.answers_whole = true;
-        let done = self.statement(*statement, None, Instant::now()).await;
-        self.answers_whole = false;
-        done
+        let context = StatementContext { has_tried_subqueries: true, ..statement.context };
+        self.statement(Statement { context, ..*statement }, None, Instant::now()).await
     }
 
     /// Returns the SQL with subqueries replaced by their values; `None` if one has no literal form.
     async fn with_values(
         &mut self,
         plan: &Compute,
-        sql: &[u8],
+        statement: &Statement<'_>,
     ) -> Result<Option<Vec<u8>>, Failure> {
+        let Statement { sql, context, .. } = *statement;
         let mut edits = Vec::new();
         for UncorrelatedSubquery { text: place, is_list } in &plan.first {
             let Some(inner) = sql.get(place.start + 1..place.end - 1) else { return Ok(None) };
             let value = match *is_list {
-                true => self.list(inner).await,
-                false => self.cell(inner).await.map(|cell| cell.compared()),
+                true => self.list(inner, context).await,
+                false => self.cell_for(inner, context).await.map(|cell| cell.compared()),
             };
             let value = match value {
                 Ok(value) => value,
@@ -126,8 +130,12 @@ impl Session {
     }
 
     /// Renders a single-column query's result as an IN list; `None` if that is not possible.
-    async fn list(&mut self, sql: &[u8]) -> Result<Option<String>, ProcedureStepError> {
-        let rows = self.rows(sql).await?;
+    async fn list(
+        &mut self,
+        sql: &[u8],
+        context: StatementContext,
+    ) -> Result<Option<String>, ProcedureStepError> {
+        let rows = self.rows_for(sql, context).await?;
         let [column] = rows.columns.as_slice() else { return Ok(None) };
         if !(1..=LISTED_MAX).contains(&rows.rows.len()) {
             return Ok(None);
@@ -147,13 +155,17 @@ impl Session {
     ) -> Result<(), Failure> {
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
         let edited = match self.asks_of_server(&plan.statement, statement.sql) {
-            true => Box::pin(self.as_one_server(&plan.statement, statement.sql)).await?,
+            true => {
+                Box::pin(self.as_one_server(&plan.statement, statement.sql, statement.context))
+                    .await?
+            }
             false => None,
         };
         let mut plan = Cow::Borrowed(plan);
         if let (Some(_), Some(apart)) = (&edited, &plan.apart) {
             let plain = Single { sql: ShardSql::Unchanged, ..plan.statement.clone() };
-            let edited = Box::pin(self.as_one_server(&plain, &apart.sql)).await?;
+            let edited =
+                Box::pin(self.as_one_server(&plain, &apart.sql, statement.context)).await?;
             if let Some(Single { sql: ShardSql::Edited { sql, .. }, .. }) = edited {
                 plan.to_mut().apart = Some(AliasedCopies { sql, copies: apart.copies.clone() });
             }
@@ -197,7 +209,7 @@ impl Session {
                 if error.is_unreserved_ids()
                     || (error.is_explicit_id() && !plan.compute.statement.traits.returns_rows) =>
             {
-                Box::pin(self.run_row_by_row(*statement, error, self.exec.catalog())).await
+                Box::pin(self.fall_back_to_steps(*statement, error, self.exec.catalog())).await
             }
             done => done,
         }

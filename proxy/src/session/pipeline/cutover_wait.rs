@@ -47,7 +47,11 @@ impl Session {
             Plan::Scatter(scatter) => scatter.traits.locks,
             Plan::Compute(compute) => compute.statement.traits.locks,
             Plan::Write(_) | Plan::StagedWrite(_) => true,
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
+            Plan::Steps(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => false,
         };
         if writes && transactional {
             self.exec.registration.set_writing(true);
@@ -74,6 +78,7 @@ impl Session {
             | Plan::Scatter(_)
             | Plan::Compute(_)
             | Plan::Write(_)
+            | Plan::Steps(_)
             | Plan::Ddl(_)
             | Plan::Session(_)
             | Plan::Rewrite(..)
@@ -304,7 +309,7 @@ impl Session {
         let strict = self.exec.settings.read_consistency == ReadConsistency::Strict;
         match planned.plan.as_ref().map(|noted| &noted.plan) {
             Ok(Plan::Single(single)) => single.traits.writes || strict,
-            Ok(Plan::Write(_) | Plan::StagedWrite(_)) => true,
+            Ok(Plan::Write(_) | Plan::StagedWrite(_) | Plan::Steps(_)) => true,
             Err(unplanned) => unplanned.may_write(),
             Ok(
                 Plan::Scatter(_)

@@ -83,6 +83,7 @@ impl Session {
             Plan::StagedWrite(plan) => {
                 Box::pin(self.run_staged_write(&plan, &statement, note, catalog)).await
             }
+            Plan::Steps(plan) => self.run_write_steps(&plan, statement, catalog).await,
             Plan::Ddl(ddl) => {
                 // The implicit commit must not wait for this statement's own catalog snapshot.
                 drop(catalog);
@@ -99,7 +100,7 @@ impl Session {
             }
             Plan::Rewrite(_, refusal) | Plan::Refuse(refusal) => {
                 let error = SqlError::refused(&refusal);
-                Err(self.refusal(error, statement.sql, &catalog).await)
+                Err(self.refusal(error, statement.sql, statement.context, &catalog).await)
             }
         }
     }
@@ -117,7 +118,8 @@ impl Session {
         let edited;
         let single = match self.asks_of_server(single, statement.sql) {
             true => {
-                edited = Box::pin(self.as_one_server(single, statement.sql)).await?;
+                edited =
+                    Box::pin(self.as_one_server(single, statement.sql, statement.context)).await?;
                 edited.as_ref().unwrap_or(single)
             }
             false => single,

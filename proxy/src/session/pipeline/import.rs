@@ -9,7 +9,10 @@ use crate::{
         schema::texts,
     },
     error::{SqlError, failure::Failure},
-    execute::{Executor, Position, source_triggers, statement::Statement},
+    execute::{
+        Executor, Position, source_triggers, statement::Statement,
+        statement_context::StatementContext,
+    },
     session::Session,
 };
 use shardline_accounts::visibility::sees_table;
@@ -26,7 +29,7 @@ use shardline_passthrough::{
     standby::CopyAccess,
 };
 use shardline_router::{
-    plan::{LockedTable, Plan, Rewrite, SessionStatement, ShowTarget, Single, TableName, Target},
+    plan::{LockedTable, Plan, SessionStatement, ShowTarget, Single, TableName, Target},
     refusal::NO_SUCH_TABLE,
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
@@ -102,6 +105,7 @@ pub(super) fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>
 pub(super) fn admit(
     session: &Session,
     (template, input): (&Template, &BindInput<'_>),
+    context: StatementContext,
     plan: &mut Plan,
 ) -> Result<bool, PlanObstacle> {
     let shared = &session.exec.shared;
@@ -127,8 +131,10 @@ pub(super) fn admit(
     let triggers =
         source_of(input.catalog).and_then(|it| source_triggers::known(&session.exec, it));
     let has_plain_triggers = triggers.is_some_and(|it| it.are_none());
-    let effects =
-        template.traits().writes.then(|| session.effects(template, input.sql, input.catalog));
+    let effects = template
+        .traits()
+        .writes
+        .then(|| session.effects(template, input.sql, input.catalog, context));
     let (effects, hides_table) =
         (effects.flatten(), session.exec.temporary.hide_any(input.catalog));
     let route = with_facts(session, |session| {
@@ -220,7 +226,7 @@ pub(super) fn admit_to_standby(
         Ok(AnnotatedPlan { plan: Plan::Session(statement), .. }) => {
             matches!(statement, SessionStatement::ChecksumTables { .. })
         }
-        Ok(AnnotatedPlan { plan, .. }) => !matches!(plan, Plan::Ddl(_)),
+        Ok(AnnotatedPlan { plan, .. }) => !matches!(plan, Plan::Ddl(_) | Plan::Steps(_)),
         // The catalog lacks a table while it is being created again.
         Err(PlanObstacle::Refused(error)) => error.number == NO_SUCH_TABLE,
         Err(_) => false,
@@ -257,7 +263,7 @@ pub(super) fn enter(
             );
             (opens_snapshots || changes_program) && session.user != PEER_USER
         }
-        Ok(AnnotatedPlan { plan, .. }) => matches!(plan, Plan::Ddl(_)),
+        Ok(AnnotatedPlan { plan, .. }) => matches!(plan, Plan::Ddl(_) | Plan::Steps(_)),
         Err(obstacle) => matches!(obstacle, PlanObstacle::Rewrite(..)),
     };
     if !is_lasting || session.importer.is_some() {
@@ -267,7 +273,7 @@ pub(super) fn enter(
     let (imports, began) = (shared.pass_through.imports(catalog, &shared.pools), began(session));
     let mut admitted = imports.admit_unplanned(began);
     // Each of its rows would pass through, after the proxy had fired the source's triggers too.
-    if matches!(plan, Err(PlanObstacle::Rewrite(Rewrite::RowByRow, _)))
+    if matches!(plan, Ok(AnnotatedPlan { plan: Plan::Steps(_), .. }))
         && source_of(catalog).is_none()
     {
         admitted = admitted.and(with_facts(session, |session| {

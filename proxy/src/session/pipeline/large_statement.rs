@@ -4,6 +4,7 @@ use super::planned::{PlanObstacle, PlannedStatement, runnable};
 use crate::{
     error::SqlError,
     execute::statement::Statement,
+    execute::statement_context::StatementContext,
     session::{Session, prepared::CachedTemplate},
 };
 use shardline_model::catalog::Catalog;
@@ -18,6 +19,15 @@ use std::sync::Arc;
 pub(super) const BYTES_MIN: usize = 16 << 10;
 
 impl Session {
+    /// The session's view for a statement in this context. A write's steps check their ids themselves.
+    pub(super) fn view_in(&self, context: StatementContext) -> SessionView<'_> {
+        let view = self.view();
+        SessionView {
+            allow_explicit_ids: view.allow_explicit_ids || context.is_write_step(),
+            ..view
+        }
+    }
+
     /// Calls `plan` with `sql` and the session's view: on another thread if `sql` is large.
     pub(crate) async fn off_worker<T, F>(&mut self, sql: &[u8], plan: F) -> Result<T, SqlError>
     where
@@ -42,11 +52,15 @@ impl Session {
     pub(super) async fn template_off_worker(
         &mut self,
         sql: &[u8],
+        context: StatementContext,
         catalog: &Arc<Catalog>,
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
-        let (is_checked, catalog) = (!self.is_exempt_from_checks(catalog), catalog.clone());
+        let is_checked = context.needs_privileges() && !self.is_exempt_from_checks(catalog);
+        let (allow_explicit_ids, catalog) =
+            (self.view_in(context).allow_explicit_ids, catalog.clone());
         let plan = move |router: &Router, sql: &[u8], view: &SessionView<'_>| {
+            let view = &SessionView { allow_explicit_ids, ..*view };
             let mut scratch = Scratch::new();
             let template = router.prepare(sql, view, &catalog, &mut scratch);
             if let Some(template) = template.as_ref().ok().filter(|_| is_checked) {
@@ -68,13 +82,18 @@ impl Session {
         let (catalog, mut unprepared) =
             (super::import::planning_catalog(self, statement.sql), None);
         let known = known.unwrap_or(&mut unprepared);
-        if !known.as_ref().is_some_and(|known| known.holds(&self.view(), catalog.planned)) {
+        if !known
+            .as_ref()
+            .is_some_and(|known| known.holds(&self.view_in(statement.context), catalog.planned))
+        {
             let mut scratch = Scratch::new();
-            let template = self.template_off_worker(statement.sql, &catalog, &mut scratch).await;
+            let template = self
+                .template_off_worker(statement.sql, statement.context, &catalog, &mut scratch)
+                .await;
             match template.map_err(PlanObstacle::Refused).and_then(runnable) {
                 Ok(template) => {
                     *known = Some(CachedTemplate::new(
-                        &self.view(),
+                        &self.view_in(statement.context),
                         catalog.planned,
                         template,
                         &scratch,

@@ -1,6 +1,6 @@
 //! The result of planning: an annotated plan, or the reason why there is none.
 
-use super::self_check::SelfCheckPlan;
+use super::{self_check::SelfCheckPlan, server_checks::ServerChecks};
 use crate::{
     cluster::{holds::ObservedHold, table_locks::ObservedLock},
     error::SqlError,
@@ -32,7 +32,7 @@ impl PlannedStatement {
     /// Whether the statement reads or writes rows.
     pub(super) fn runs_on_shards(&self) -> bool {
         matches!(&self.plan, Ok(AnnotatedPlan { plan, .. })
-            if !matches!(plan, Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_)))
+            if !matches!(plan, Plan::Steps(_) | Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_)))
     }
 }
 
@@ -48,13 +48,29 @@ pub(crate) struct AnnotatedPlan {
     pub(crate) check: Option<Box<SelfCheckPlan>>,
     /// Whether the statement reads the clock on several servers.
     pub(super) timed: bool,
+    pub(super) server_checks: ServerChecks,
+}
+
+impl AnnotatedPlan {
+    /// A plan that needs no annotation.
+    pub(super) fn of(plan: Plan) -> Self {
+        let server_checks = ServerChecks::All;
+        Self {
+            plan,
+            note: None,
+            reading: None,
+            lookup: None,
+            check: None,
+            timed: false,
+            server_checks,
+        }
+    }
 }
 
 impl PlanObstacle {
     /// Whether the statement may be a write.
     pub(super) fn may_write(&self) -> bool {
         match self {
-            PlanObstacle::Rewrite(Rewrite::RowByRow, _) => true,
             PlanObstacle::Refused(_)
             | PlanObstacle::Rewrite(..)
             | PlanObstacle::BeingCopied(_)
@@ -101,7 +117,7 @@ pub(super) fn runnable(template: Arc<Template>) -> Result<Arc<Template>, PlanObs
 /// Returns what a refusal means for planning.
 pub(super) fn refused(refusal: shardline_router::plan::Refusal) -> PlanObstacle {
     match refusal.rewrite() {
-        Some(rewrite @ (Rewrite::RowByRow | Rewrite::CallFunctions)) => {
+        Some(rewrite @ Rewrite::CallFunctions) => {
             PlanObstacle::Rewrite(rewrite, SqlError::refused(&refusal))
         }
         _ => PlanObstacle::Refused(SqlError::refused(&refusal)),

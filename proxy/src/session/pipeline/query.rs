@@ -4,8 +4,10 @@ use super::{
     compensated_rows, import, index_lookup, large_statement,
     planned::{AnnotatedPlan, PlanObstacle, PlannedStatement, refused, runnable},
     policy, rejection, replicas,
+    server_checks::ServerChecks,
     source_privileges::SourceCheck,
     time_zone_log, unlocked_reads, unlogged_variables,
+    write_route::no_steps,
 };
 use crate::{
     error::{SqlError, failure::Failure},
@@ -14,6 +16,7 @@ use crate::{
         client::Restart,
         relay::FastPathResult,
         statement::{Statement, single_run},
+        statement_context::StatementContext,
         transaction::{Chain, Verb},
     },
     session::{Session, prepared::CachedTemplate},
@@ -78,7 +81,9 @@ impl Session {
                 &planned.plan
                 && reading.as_deref().is_none_or(|read| self.is_ready_now(read, &planned.catalog))
                 && super::source_schema::changed_source(&noted.plan, &planned.catalog).is_none()
-                && SourceCheck::of(self, &planned.plan, &planned.catalog).is_none()
+                && noted.server_checks == ServerChecks::All
+                && SourceCheck::of(self, &planned.plan, statement.context, &planned.catalog)
+                    .is_none()
                 && let Some(mut running) = self.begin_fast_path(single, note.as_ref(), &statement)
             {
                 let mut catalog = Some(planned.catalog);
@@ -187,7 +192,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let PlannedStatement { catalog, plan } =
             self.replan_when_ready(planned, &statement).await?;
-        if let Some(check) = SourceCheck::of(self, &plan, &catalog) {
+        if let Some(check) = SourceCheck::of(self, &plan, statement.context, &catalog) {
             return check.run_statement(self, PlannedStatement { catalog, plan }, statement).await;
         }
         self.run_authorized(PlannedStatement { catalog, plan }, statement).await
@@ -202,7 +207,13 @@ impl Session {
         let mut noted = match plan {
             Ok(noted) => noted,
             Err(PlanObstacle::Refused(error)) => {
-                return Err(Box::pin(self.refusal(error, statement.sql, &catalog)).await);
+                return Err(Box::pin(self.refusal(
+                    error,
+                    statement.sql,
+                    statement.context,
+                    &catalog,
+                ))
+                .await);
             }
             Err(PlanObstacle::Rewrite(rewrite, error)) => {
                 return Box::pin(self.rewrite_and_run(rewrite, error, statement, catalog)).await;
@@ -246,6 +257,11 @@ impl Session {
                 .await;
         }
         let stopped = noted.timed && self.exec.pin_timestamp()?;
+        let own_checks = noted.server_checks.apply(&mut self.exec).inspect_err(|_| {
+            if stopped {
+                self.exec.unpin_timestamp();
+            }
+        })?;
         let is_unlimited = matches!(
             noted.plan,
             Plan::Write(_)
@@ -261,6 +277,9 @@ impl Session {
             Some(read) => Box::pin(self.run_at_level((read, noted), statement, catalog)).await,
             None => self.run_plan(noted, statement, catalog).await,
         };
+        if let Some(own) = own_checks {
+            own.restore(&mut self.exec);
+        }
         if let Some(source) = changed_source {
             Box::pin(super::source_schema::after_change(&mut self.exec, source)).await;
         }
@@ -342,7 +361,8 @@ impl Session {
         catalog: &Arc<Catalog>,
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
-        let template = self.template_off_worker(sql, catalog, scratch).await?;
+        let template =
+            self.template_off_worker(sql, StatementContext::default(), catalog, scratch).await?;
         if template.rewrite().is_none() {
             let privileged = self.check_template(&template, sql, catalog)?;
             self.exec.state.set_privileged(privileged);
@@ -354,10 +374,12 @@ impl Session {
     pub(crate) fn template_of_any(
         &self,
         sql: &[u8],
+        context: StatementContext,
         catalog: &Arc<Catalog>,
         scratch: &mut Scratch,
     ) -> Result<Arc<Template>, SqlError> {
-        let template = self.exec.shared.router.prepare(sql, &self.view(), catalog, scratch);
+        let template =
+            self.exec.shared.router.prepare(sql, &self.view_in(context), catalog, scratch);
         template.map_err(|refusal| SqlError::refused(&refusal))
     }
 
@@ -377,11 +399,12 @@ impl Session {
             self.check_swaps(statement.sql, catalog)?;
         }
 
+        let context = statement.context;
         let may_everything = self.is_exempt_from_checks(catalog);
         let view = SessionView {
             database: self.exec.state.database(),
             sql_mode: self.exec.mode,
-            allow_explicit_ids: self.exec.settings.allow_explicit_ids,
+            allow_explicit_ids: self.exec.settings.allow_explicit_ids || context.is_write_step(),
         };
         let mut prepare =
             || self.exec.shared.router.prepare(statement.sql, &view, catalog, &mut self.scratch);
@@ -420,13 +443,18 @@ impl Session {
         }
         if may_everything {
             self.exec.state.set_privileged(true);
-        } else if !self.views_inlined {
+        } else if context.needs_privileges() {
             let privileged = self.check_template(template, statement.sql, catalog);
             self.exec.state.set_privileged(privileged.map_err(PlanObstacle::Refused)?);
         }
         if template.traits().writes {
             index_lookup::require_repaired(template, catalog).map_err(PlanObstacle::Refused)?;
-            self.check_effects((template, statement.sql, catalog), None)?;
+            if self
+                .always_needs_steps(template, statement, catalog)
+                .map_err(PlanObstacle::Refused)?
+            {
+                return self.plan_steps(template, statement.sql, catalog, no_steps());
+            }
             self.exec.values.id_series = self.exec.id_series();
         }
         match template.side_effects() {
@@ -450,14 +478,22 @@ impl Session {
         loop {
             match template.bind(&input) {
                 bound if template.hint().is_some_and(|hint| hint.shard.is_some()) => {
-                    return self.confine_plan(template, &input, bound);
+                    return self.confine_plan(template, &input, context, bound);
                 }
                 Ok(plan) => {
                     if self.may_meet_moves(template) {
                         self.check_moves(template, &input, &plan)?;
                     }
                     self.exec.observed.reaches(template, &input, &plan);
-                    return self.annotate_plan(template, &input, plan);
+                    return self.annotate_plan(template, &input, context, plan);
+                }
+                Err(BindError::Refused(refusal)) if refusal.needs_steps() => {
+                    return self.plan_steps(
+                        template,
+                        statement.sql,
+                        catalog,
+                        SqlError::refused(&refusal),
+                    );
                 }
                 Err(BindError::Refused(refusal)) => return Err(refused(refusal)),
                 Err(BindError::NeedsIds { table, count, above }) => {
@@ -483,7 +519,8 @@ impl Session {
         let ids =
             self.exec.shared.sequences.take(table, count).await.map_err(PlanObstacle::Refused)?;
         let mut scratch = Scratch::new();
-        let template = self.template_of_any(statement.sql, catalog, &mut scratch);
+        let template =
+            self.template_of_any(statement.sql, statement.context, catalog, &mut scratch);
         let input = BindInput {
             sql: statement.sql,
             literals: scratch.literals(),
@@ -505,6 +542,6 @@ impl Session {
         self.exec.shared.metrics.planned(&plan);
         self.exec.observed.planned(&plan);
         self.exec.observed.reaches(&template, &input, &plan);
-        self.annotate_plan(&template, &input, plan)
+        self.annotate_plan(&template, &input, statement.context, plan)
     }
 }

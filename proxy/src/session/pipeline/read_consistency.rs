@@ -57,7 +57,11 @@ impl Session {
             Plan::Scatter(scatter) => scatter.parts.iter().map(|part| part.shard).collect(),
             Plan::Compute(compute) => compute.shards().into(),
             Plan::Single(_) | Plan::Write(_) | Plan::StagedWrite(_) => SmallVec::new(),
-            Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => return None,
+            Plan::Steps(_)
+            | Plan::Ddl(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => return None,
         };
         let is_cross_shard = !matches!(plan, Plan::Single(_));
         if is_cross_shard {
@@ -144,7 +148,7 @@ impl Session {
             return self.run_prepared((&read, noted), statement, catalog).await;
         };
         let edited = match self.asks_of_server(single, statement.sql) {
-            true => Box::pin(self.as_one_server(single, statement.sql)).await?,
+            true => Box::pin(self.as_one_server(single, statement.sql, statement.context)).await?,
             false => None,
         };
         let single = edited.as_ref().unwrap_or(single);
@@ -154,8 +158,7 @@ impl Session {
             read.checks = SmallVec::from([(shard, check)]);
             let plan = Plan::Single(Single { target: Target::Shard(shard), ..single.clone() });
             let (note, timed) = (noted.note.clone(), noted.timed);
-            let noted =
-                AnnotatedPlan { plan, note, reading: None, lookup: None, check: None, timed };
+            let noted = AnnotatedPlan { note, timed, ..AnnotatedPlan::of(plan) };
             done = Box::pin(self.run_prepared((&read, noted), statement, catalog.clone())).await;
             if !matches!(&done, Err(Failure::Sql(error)) if error.is_unreachable_shard()) {
                 break;

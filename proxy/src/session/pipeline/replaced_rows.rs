@@ -1,6 +1,7 @@
 //! Derives the [`ReplacedRows`] of a write.
 
 use crate::{
+    execute::statement_context::StatementContext,
     execute::transaction::old_values::{NO_ROWS, ReplacedRows, expression_settings},
     session::{Session, statements::sql_prepare::with_values},
 };
@@ -16,10 +17,11 @@ use shardline_router::{
 pub(super) fn of_write(
     session: &Session,
     (template, input): (&Template, &BindInput<'_>),
+    context: StatementContext,
     plan: &Plan,
     touches: &AccessSet,
 ) -> Vec<ReplacedRows> {
-    let effects = session.all_effects(template, input.sql, input.catalog);
+    let effects = template.effects(input.sql, &session.view(), input.catalog);
     let has_settings = !expression_settings(&session.exec.state).is_empty();
     if effects.is_none() && !has_settings {
         return Vec::new();
@@ -45,7 +47,7 @@ pub(super) fn of_write(
 
     // A staged write adds the keys of its rows.
     let direct = effects.replaced.iter().filter(|_| !matches!(plan, Plan::StagedWrite(_)));
-    let indirect = effects.replaced_by_programs.iter().filter(|_| !session.row_by_row.is_step);
+    let indirect = effects.replaced_by_programs.iter().filter(|_| !context.is_write_step());
 
     let direct = direct.map(|table| (table, condition(session, (template, input), table)));
     let entries = direct.chain(indirect.map(|table| (table, None))).filter_map(|(table, own)| {

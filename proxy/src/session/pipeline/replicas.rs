@@ -58,6 +58,7 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
         | Plan::Compute(_)
         | Plan::Write(_)
         | Plan::StagedWrite(_)
+        | Plan::Steps(_)
         | Plan::Ddl(_)
         | Plan::Session(_) => {
             exec.seen.ask_primary();

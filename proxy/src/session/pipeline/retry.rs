@@ -31,7 +31,8 @@ impl PlannedStatement {
     fn assigns_before_commit(&self) -> bool {
         match self.plan.as_ref().map(|noted| &noted.plan) {
             Ok(Plan::StagedWrite(write)) => write.compute.statement.traits.assigns_variables,
-            other => other.is_err(),
+            Ok(Plan::Steps(_)) | Err(_) => true,
+            Ok(_) => false,
         }
     }
 
@@ -47,7 +48,7 @@ impl PlannedStatement {
         match &self.plan {
             // LOAD DATA cannot be retried: the client sends its file only once.
             Ok(AnnotatedPlan { plan: Plan::Write(write), .. }) => write.load.is_none(),
-            Ok(AnnotatedPlan { plan: Plan::StagedWrite(_), .. }) => true,
+            Ok(AnnotatedPlan { plan: Plan::StagedWrite(_) | Plan::Steps(_), .. }) => true,
             Ok(AnnotatedPlan { plan: Plan::Single(Single { traits, .. }), .. }) => {
                 traits.writes && !traits.returns_rows
             }

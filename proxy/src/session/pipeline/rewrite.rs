@@ -3,7 +3,7 @@
 
 use crate::{
     error::{SqlError, failure::Failure},
-    execute::statement::Statement,
+    execute::{statement::Statement, statement_context::StatementContext},
     session::{Session, statements::sql_prepare::with_values},
 };
 use shardline_model::catalog::Catalog;
@@ -29,13 +29,8 @@ impl Session {
     ) -> Result<(), Failure> {
         match rewrite {
             Rewrite::InlineViews => Box::pin(self.run_with_inlined_views(statement, catalog)).await,
-            Rewrite::RowByRow => Box::pin(self.run_row_by_row(statement, error, catalog)).await,
             Rewrite::CallFunctions => {
                 Box::pin(self.call_functions(statement, error, catalog)).await
-            }
-            Rewrite::SkipChecks => {
-                drop(catalog);
-                Box::pin(self.run_unchecked(statement)).await
             }
             Rewrite::SetVariables => {
                 drop(catalog);
@@ -90,12 +85,14 @@ impl Session {
     /// Runs a statement whose privileges are checked, with its system tables replaced.
     async fn run_with_filtered_tables(&mut self, statement: Statement<'_>) -> Result<(), Failure> {
         let text = self.with_literals(&statement)?;
-        let text = self.replace_system_tables(&text).await?.unwrap_or_else(|| text.into_owned());
-        let outer = self.filtered_text.replace(xxh3_64(&text));
-        let was_checked = std::mem::replace(&mut self.views_inlined, true);
-        let done = self.statement(statement.written_as(&text), None, Instant::now()).await;
-        (self.filtered_text, self.views_inlined) = (outer, was_checked);
-        done
+        let text = self
+            .replace_system_tables(&text, statement.context)
+            .await?
+            .unwrap_or_else(|| text.into_owned());
+        let context =
+            StatementContext { filtered_text: Some(xxh3_64(&text)), ..statement.context.checked() };
+        self.statement(Statement { context, ..statement.written_as(&text) }, None, Instant::now())
+            .await
     }
 
     /// Fetches an INSERT's sequence values, then runs it with them inlined.
@@ -104,7 +101,7 @@ impl Session {
         statement: Statement<'_>,
         numbers: SequenceCalls<'_>,
     ) -> Result<(), Failure> {
-        let taken = self.rows(&numbers.query()).await?.rows;
+        let taken = self.rows_for(&numbers.query(), statement.context).await?.rows;
         let row =
             taken.first().ok_or_else(|| SqlError::internal("a sequence returned no value"))?;
         let text = numbers.written(row.iter().map(|number| number.as_deref().unwrap_or(b"NULL")));
@@ -122,7 +119,7 @@ impl Session {
         let expansion = expansion
             .ok_or_else(|| SqlError::internal("cannot locate the WITH QUERY EXPANSION search"))?;
         drop(catalog);
-        let found = self.rows(&expansion.query).await?.rows;
+        let found = self.rows_for(&expansion.query, statement.context).await?.rows;
         let text =
             expansion.rewrite_with_words(found.iter().flatten().filter_map(Option::as_deref));
         self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await

@@ -9,7 +9,7 @@ use super::{
 use crate::{
     cluster::{memos::SchemaVersion, schema::texts},
     error::{SqlError, failure::Failure},
-    execute::statement::Statement,
+    execute::{statement::Statement, statement_context::StatementContext},
     session::Session,
 };
 use futures_util::future::BoxFuture;
@@ -62,9 +62,13 @@ impl SourceCheck {
     pub(super) fn of(
         session: &Session,
         plan: &Result<AnnotatedPlan, PlanObstacle>,
+        context: StatementContext,
         catalog: &Catalog,
     ) -> Option<Self> {
-        if !catalog.has_imports() || session.views_inlined || session.privileges(catalog).is_all() {
+        if !catalog.has_imports()
+            || !context.needs_privileges()
+            || session.privileges(catalog).is_all()
+        {
             return None;
         }
         let runner = match plan.as_ref().map(|it| &it.plan) {
@@ -79,10 +83,8 @@ impl SourceCheck {
                 };
                 return Some(Self { source: *source, runner: Runner::Source, keeper });
             }
-            Ok(Plan::Session(_))
-            | Err(PlanObstacle::Rewrite(Rewrite::CallFunctions | Rewrite::RowByRow, _)) => {
-                Runner::Proxy
-            }
+            Ok(Plan::Session(_) | Plan::Steps(_))
+            | Err(PlanObstacle::Rewrite(Rewrite::CallFunctions, _)) => Runner::Proxy,
             Ok(_) | Err(PlanObstacle::Rewrite(Rewrite::FilterSystemTables, _)) => Runner::Source,
             Err(PlanObstacle::Rewrite(Rewrite::InlineViews, _)) => Runner::Inliner,
             Err(_) => return None,

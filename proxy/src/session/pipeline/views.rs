@@ -25,7 +25,9 @@ impl Session {
     ) -> Result<(), Failure> {
         let (text, is_hidden) = match self.inline_views(statement.sql, &catalog).await? {
             Ok(written) => written,
-            Err(error) => return Err(self.refusal(error, statement.sql, &catalog).await),
+            Err(error) => {
+                return Err(self.refusal(error, statement.sql, statement.context, &catalog).await);
+            }
         };
         self.check_text(statement.sql, &catalog)?;
         let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
@@ -37,10 +39,8 @@ impl Session {
         }
         drop(catalog);
         let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
-        let was_checked = std::mem::replace(&mut self.views_inlined, true);
-        let done =
-            self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await;
-        self.views_inlined = was_checked;
+        let inlined = Statement { sql: &text, context: statement.context.checked(), ..statement };
+        let done = self.statement(inlined, None, Instant::now()).await;
         if let Some(temporary) = aside {
             self.exec.temporary = temporary;
         }

@@ -14,6 +14,7 @@ use crate::{
 use shardline_router::{
     plan::{Fetch, TableName},
     privileges,
+    write_plan::{WritePlan, effects},
 };
 use shardline_wire::connection::Overflow;
 
@@ -37,10 +38,17 @@ impl Session {
             .await?;
         // Row estimates reveal data, so they need the statement's privileges.
         let may_read = self.check_resolved(needs, &catalog).is_ok();
-        let effects = shardline_rowwise::effects::describe(sql, &self.view(), &catalog);
+        let effects = effects::describe(sql, &self.view(), &catalog);
+        let steps =
+            WritePlan::of(sql, &self.view(), &catalog).map(|it| it.to_string()).unwrap_or_default();
         drop(catalog);
         let mut table = Table::of_text(&["Plan"]);
         effects.into_iter().for_each(|line| table.push([Some(line.to_owned())]));
+        // It is the plan itself if no server can run the write.
+        let steps = steps
+            .lines()
+            .filter(|_| plan.lines.first().is_none_or(|it| !steps.starts_with(it.as_str())));
+        let steps = Vec::from_iter(steps.map(str::to_owned));
         plan.lines.into_iter().for_each(|line| table.push([Some(line)]));
         for fetch in plan.fetches.iter().filter(|_| may_read) {
             let TableName { database, table: name } = &fetch.table;
@@ -50,6 +58,7 @@ impl Session {
             };
             table.push([Some(format!("estimate for {database}.{name}: {rows}"))]);
         }
+        steps.into_iter().for_each(|line| table.push([Some(line)]));
         Ok(table)
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod details;
 mod inline;
 pub(crate) mod inner;
 mod pushdown;
+pub(crate) mod row_stream;
 pub(crate) mod subqueries;
 
 use crate::{
@@ -170,6 +171,12 @@ impl Session {
         match instruction {
             Instruction::Run(text) => {
                 let sql = frame.statement(text, &self.exec.catalog());
+                if let Some(appended) = &mut frame.appended {
+                    let is_added = appended.add(&sql, self.exec.mode);
+                    return is_added.then_some(()).ok_or_else(|| {
+                        SqlError::internal("a trigger's statement is no plain INSERT").into()
+                    });
+                }
                 let mut done = self.run_inside(&sql, protocol).await;
                 let lacks_conversion = |done: &Result<(), ProcedureStepError>| matches!(done, Err(ProcedureStepError::Raised(it)) if convert::lacks_conversion(&it.error));
                 // An import's source gets no functions of ours.
@@ -510,7 +517,7 @@ impl Session {
         let (version, began) = (SchemaVersion::of(&self.exec.catalog()), Instant::now());
         let has_loop = frame.procedure.has_loop();
         let is_short = !has_loop || self.exec.shared.memos.short_loops.get(version, name).is_some();
-        let is_short = is_short && self.row_by_row.scopes == 0;
+        let is_short = is_short && self.running_writes.scopes == 0;
         match is_short.then(|| self.pushdown(frame, protocol)).flatten() {
             Some(pushed) => Box::pin(self.run_pushed(frame, pushed)).await?,
             None => self.run_program(frame, protocol).await.map_err(ProcedureStepError::Ended)?,
@@ -546,7 +553,7 @@ impl Session {
     fn can_continue_after(&self, error: &SqlError) -> bool {
         !self.is_interrupted(error)
             && !error.may_have_committed()
-            && (self.row_by_row.scopes == 0 || self.exec.transaction.has_begun())
+            && (self.running_writes.scopes == 0 || self.exec.transaction.has_begun())
     }
 
     /// Whether the error comes from KILL, which no handler may catch.

@@ -475,7 +475,9 @@ fn parts(plan: &Plan, sql: &[u8], catalog: &Catalog) -> Vec<ShardStatement> {
         Plan::Write(write) => write.statements().cloned().collect(),
         Plan::Compute(compute) => fetch_statements(compute),
         Plan::StagedWrite(rehearsal) => fetch_statements(&rehearsal.compute),
-        Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => Vec::new(),
+        Plan::Steps(_) | Plan::Ddl(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => {
+            Vec::new()
+        }
     }
 }
 

@@ -9,7 +9,9 @@ use super::{
     binlog,
     table_status::{MergedTableStatus, counts},
 };
-use crate::{error::failure::Failure, session::Session};
+use crate::{
+    error::failure::Failure, execute::statement_context::StatementContext, session::Session,
+};
 use shardline_cdc::variables;
 use shardline_ddl::system_query::{self, Query};
 use shardline_router::{
@@ -50,6 +52,7 @@ impl Session {
         &self,
         template: &Template,
         input: &BindInput<'_>,
+        context: StatementContext,
         plan: &Plan,
     ) -> bool {
         if !template.names_system_schema(input.sql, self.exec.state.database()) {
@@ -63,16 +66,20 @@ impl Session {
             Plan::Session(SessionStatement::Temporary(statement)) => {
                 matches!(**statement, TemporaryTable::Create { filled: Some(_), .. })
             }
-            Plan::Compute(_) | Plan::Session(_) | Plan::Rewrite(..) | Plan::Refuse(_) => false,
+            Plan::Compute(_)
+            | Plan::Steps(_)
+            | Plan::Session(_)
+            | Plan::Rewrite(..)
+            | Plan::Refuse(_) => false,
         };
         reads_unfiltered
             && !self.privileges(input.catalog).is_all()
-            && self.system_query(input.sql).is_some()
+            && self.system_query(input.sql, context).is_some()
     }
 
     /// Finds the system tables to replace.
-    fn system_query<'q>(&self, sql: &'q [u8]) -> Option<Query<'q>> {
-        if self.filtered_text.is_some_and(|it| it == xxh3_64(sql)) {
+    fn system_query<'q>(&self, sql: &'q [u8], context: StatementContext) -> Option<Query<'q>> {
+        if context.filtered_text.is_some_and(|it| it == xxh3_64(sql)) {
             return None;
         }
         Query::read(sql, &self.view(), !self.privileges(&self.exec.catalog()).is_all())
@@ -83,8 +90,9 @@ impl Session {
         &mut self,
         single: &Single,
         sql: &[u8],
+        context: StatementContext,
     ) -> Result<Option<Single>, Failure> {
-        let is_filtered = self.filtered_text.is_some_and(|it| it == xxh3_64(sql));
+        let is_filtered = context.filtered_text.is_some_and(|it| it == xxh3_64(sql));
         let (sql, keeps_parameters) = match &single.sql {
             ShardSql::Unchanged => (sql, true),
             ShardSql::Edited { sql, keeps_parameters } => (sql.as_slice(), *keeps_parameters),
@@ -103,7 +111,7 @@ impl Session {
         let replaced = if is_filtered {
             None
         } else {
-            self.replace_system_tables(own.as_deref().unwrap_or(sql)).await?
+            self.replace_system_tables(own.as_deref().unwrap_or(sql), context).await?
         };
         Ok(replaced.or(own).map(edited))
     }
@@ -112,8 +120,9 @@ impl Session {
     pub(crate) async fn replace_system_tables(
         &mut self,
         sql: &[u8],
+        context: StatementContext,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let Some(query) = self.system_query(sql) else { return Ok(None) };
+        let Some(query) = self.system_query(sql, context) else { return Ok(None) };
         let catalog = self.exec.catalog();
         let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
         let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;

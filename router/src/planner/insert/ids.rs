@@ -65,7 +65,7 @@ pub(crate) fn row_ids(
         let column = &form.table.columns[auto.column].name;
         let reason = format!("explicit values of '{column}' must be checked on all shards");
         let refusal = Refusal::not_supported(reason, "omit the column");
-        return Err(BindError::Refused(refusal.unless_row_by_row()));
+        return Err(BindError::Refused(refusal.unless_in_steps()));
     }
     if generated == 0 {
         return Ok(ids);

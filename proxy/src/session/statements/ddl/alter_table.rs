@@ -20,7 +20,7 @@ use crate::{
     },
     error::{SqlError, failure::Failure, number::NOT_SUPPORTED},
     execute::Executor,
-    session::pipeline::row_by_row::checks_foreign_keys,
+    session::pipeline::server_checks::checks_foreign_keys,
 };
 use shardline_ddl::{
     alter,

@@ -12,7 +12,7 @@ use crate::{
         schema_change::{self, SchemaChangeHandle, of_state},
     },
     error::{SqlError, failure::Failure},
-    execute::{Executor, diagnostics::Level},
+    execute::{Executor, diagnostics::Level, statement_context::StatementContext},
     session::Session,
 };
 use shardline_ddl::index_change;
@@ -172,9 +172,10 @@ impl Session {
         }
         let applied = async {
             for RowCheck { query, error, .. } in checks {
-                let was_checked = std::mem::replace(&mut self.views_inlined, true);
-                let found = Box::pin(self.rows(query.as_bytes())).await;
-                self.views_inlined = was_checked;
+                let found = Box::pin(
+                    self.rows_for(query.as_bytes(), StatementContext::default().checked()),
+                )
+                .await;
                 self.exec.commit_implicitly().await?;
                 self.sync_entered_shards();
                 if let Some(value) = found?.rows.into_iter().flatten().next() {

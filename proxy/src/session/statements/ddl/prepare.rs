@@ -9,7 +9,9 @@ use crate::cluster::schema_change::unlogged_settings::{with_defaults, with_subst
 use crate::{
     cluster::{peers::PEER_USER, schema::full_name},
     error::{SqlError, failure::Failure},
-    session::{Session, pipeline::row_by_row::checks_foreign_keys, prepared_context::mode_names},
+    session::{
+        Session, pipeline::server_checks::checks_foreign_keys, prepared_context::mode_names,
+    },
 };
 use shardline_ddl::key_changes::Widening;
 pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};

@@ -11,7 +11,7 @@ use crate::{
     },
     error::{SqlError, failure::Failure},
     execute::Executor,
-    session::pipeline::row_by_row::checks_foreign_keys,
+    session::pipeline::server_checks::checks_foreign_keys,
 };
 use shardline_backend::state::{Names, SessionState};
 use shardline_codec::generated::set_time_zone;

@@ -10,6 +10,7 @@ use crate::{
     cluster::built_in_functions,
     error::{SqlError, failure::Failure},
     execute::statement::Statement,
+    execute::statement_context::StatementContext,
     session::Session,
 };
 use bytes::Bytes;
@@ -47,7 +48,7 @@ impl Session {
         let outer = self.subquery_reads;
         let is_query = Lexer::tokenize(statement.sql, self.exec.mode)
             .is_ok_and(|tokens| tokens.is_keyword(0, "SELECT"));
-        if is_query && self.row_by_row.scopes == 0 {
+        if is_query && self.running_writes.scopes == 0 {
             self.subquery_reads.get_or_insert(SubqueryReads::Snapshot);
         }
         let done = self.run_with_calls(statement, error, catalog).await;
@@ -68,14 +69,16 @@ impl Session {
     ) -> Result<(), Failure> {
         let sql = self.with_literals(&statement)?;
         self.refuse_built_in_names(&sql, &catalog).await?;
-        let mode = self.exec.mode;
+        let (mode, context) = (self.exec.mode, statement.context);
         let found = calls::evaluation(&sql, mode, self.exec.state.database(), &catalog);
-        match found.filter(|_| !self.row_by_row.is_step).ok_or_else(|| error.clone())? {
-            Evaluation::InWrite => Box::pin(self.run_row_by_row(statement, error, catalog)).await,
+        match found.filter(|_| !context.is_write_step()).ok_or_else(|| error.clone())? {
+            Evaluation::InWrite => {
+                Box::pin(self.fall_back_to_steps(statement, error, catalog)).await
+            }
             Evaluation::PerRow(items) => {
                 drop(catalog);
                 let scope = self.begin_scope()?;
-                let done = self.call_for_rows(&sql, &items).await.map_err(Failure::from);
+                let done = self.call_for_rows(&sql, &items, context).await.map_err(Failure::from);
                 let table = self.end_scope(scope, done).await?.into();
                 self.exec.answer_table(&table, statement.protocol, statement.position)
             }
@@ -89,7 +92,7 @@ impl Session {
                     let is_portable = makes_all && !self.has_conversions();
                     let conversions = self.result_conversions(&program, is_portable).await?;
                     let mut slots = nulls(&conversions);
-                    self.run_steps(&program, &conversions, &mut slots).await?;
+                    self.run_steps(&program, &conversions, &mut slots, context).await?;
                     let edits = program.result.edits(&slots);
                     let text = naming::replace_keeping_names(&sql, mode, edits);
                     // The response waits for the commit.
@@ -149,16 +152,17 @@ impl Session {
         program: &Program,
         conversions: &Conversions,
         slots: &mut [String],
+        context: StatementContext,
     ) -> Result<(), ProcedureStepError> {
         let mut next = 0;
         while let Some(step) = program.steps.get(next) {
             next += 1;
             match step {
                 Step::Evaluate(slot, value) => {
-                    slots[*slot] = self.cell_of(value, slots).await?.typed()
+                    slots[*slot] = self.cell_of(value, slots, context).await?.typed()
                 }
                 Step::SkipUnless(condition, to) => {
-                    if self.cell_of(condition, slots).await?.into_literal()
+                    if self.cell_of(condition, slots, context).await?.into_literal()
                         != Value::Number("1".to_owned())
                     {
                         next = *to;
@@ -166,7 +170,7 @@ impl Session {
                 }
                 Step::Call(slot, name, arguments) => {
                     let arguments = Vec::from_iter(arguments.iter().map(|it| it.fill(slots)));
-                    let value = Box::pin(self.call_function(name, &arguments)).await?;
+                    let value = Box::pin(self.call_function(name, &arguments, context)).await?;
                     slots[*slot] = typed(&conversions[*slot], &value);
                 }
             }
@@ -178,8 +182,9 @@ impl Session {
         &mut self,
         value: &Template,
         slots: &[String],
+        context: StatementContext,
     ) -> Result<TypedValue, ProcedureStepError> {
-        self.exact_value(&as_query(&value.fill(slots), self.exec.mode)).await
+        self.exact_value_for(&as_query(&value.fill(slots), self.exec.mode), context).await
     }
 
     /// Reads the query's rows, then evaluates the items for each.
@@ -187,13 +192,15 @@ impl Session {
         &mut self,
         sql: &[u8],
         items: &[RowItem],
+        context: StatementContext,
     ) -> Result<TextResult, ProcedureStepError> {
         let mut conversions = Vec::new();
         for item in items {
             conversions.push(self.result_conversions(&item.program, false).await?);
         }
         let empty: Vec<_> = conversions.iter().map(nulls).collect();
-        let read = self.rows(&calls::row_query(sql, self.exec.mode, items, &empty)).await?;
+        let read =
+            self.rows_for(&calls::row_query(sql, self.exec.mode, items, &empty), context).await?;
         let is_marker = |column: &ColumnDefinition| column.name == MARKER.as_bytes();
         let (mut result, mut places) = (TextResult::default(), Vec::new());
         let (mut at, mut rest) = (0, items.iter().zip(conversions.iter().zip(&empty)));
@@ -219,8 +226,8 @@ impl Session {
                         TypedValue::of_result(&read.columns[input], row[input].as_deref(), None);
                     slots[*slot] = value.collated(collation).typed();
                 }
-                self.run_steps(&item.program, conversions, &mut slots).await?;
-                values.push(self.item_value(item, &slots, known).await?);
+                self.run_steps(&item.program, conversions, &mut slots, context).await?;
+                values.push(self.item_value(item, &slots, known, context).await?);
             }
             result.rows.push(values);
         }
@@ -234,6 +241,7 @@ impl Session {
         item: &RowItem,
         slots: &[String],
         known: &mut ColumnDefinition,
+        context: StatementContext,
     ) -> Result<Option<Bytes>, ProcedureStepError> {
         let mut value = item.program.result.fill(slots);
         // An operand that is NULL has lost its scale.
@@ -241,7 +249,8 @@ impl Session {
             let scale = format!(" AS DECIMAL(65,{}))", known.decimals);
             value = [b"CAST(", &value[..], scale.as_bytes()].concat();
         }
-        let Cell { column, value } = self.cell(&[b"SELECT ", &value[..]].concat()).await?;
+        let Cell { column, value } =
+            self.cell_for(&[b"SELECT ", &value[..]].concat(), context).await?;
         if !item.has_fixed_type && value.is_some() && column.length >= known.length {
             *known = ColumnDefinition { name: known.name.clone(), ..column };
         }

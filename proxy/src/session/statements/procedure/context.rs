@@ -144,8 +144,12 @@ impl Session {
         let full = quote_qualified(&name.database, &name.table);
         let show = format!("SHOW CREATE {} {full}", routine.word());
         let unconverted = ResultFormat { keeps_charsets: true, ..ResultFormat::default() };
-        let mut row =
-            self.rows_in(show.as_bytes(), unconverted).await?.rows.pop().unwrap_or_default();
+        let mut row = self
+            .rows_in(show.as_bytes(), unconverted, Default::default())
+            .await?
+            .rows
+            .pop()
+            .unwrap_or_default();
         if let [_, Some(sql_mode), Some(create), Some(charset), ..] = &mut row[..]
             && !create.is_ascii()
         {

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     error::{SqlError, failure::Failure},
+    execute::statement_context::StatementContext,
     session::Session,
 };
 use bytes::Bytes;
@@ -126,7 +127,7 @@ impl Session {
         {
             return Ok(number.into());
         }
-        let value = self.evaluate_as(kind, &expression).await?;
+        let value = self.evaluate_as(kind, &expression, StatementContext::default()).await?;
         if *kind == VariableType::Any {
             return Box::pin(self.with_collation(value, &expression)).await;
         }
@@ -139,11 +140,15 @@ impl Session {
         &mut self,
         kind: &VariableType,
         expression: &[u8],
+        whole: StatementContext,
     ) -> Result<TypedValue, ProcedureStepError> {
         let query = as_query(expression, self.exec.mode);
         let wanted = self.digits_for(kind, &query).await;
         let query = with_digits(&query, self.exec.mode, &[wanted]).unwrap_or(query);
-        super::subqueries::evaluate(self, &query, async |it, sql| it.exact_value(sql).await).await
+        super::subqueries::evaluate(self, &query, async |it, sql| {
+            it.exact_value_for(sql, whole).await
+        })
+        .await
     }
 
     /// Returns what a variable of this type takes of a quotient in `query`.

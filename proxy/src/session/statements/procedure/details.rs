@@ -6,6 +6,7 @@ use super::ProcedureStepError;
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
+    execute::statement_context::StatementContext,
     session::Session,
 };
 use bytes::Bytes;
@@ -32,17 +33,18 @@ pub(crate) async fn read_typed(
     session: &mut Session,
     sql: &[u8],
     format: ResultFormat,
+    context: StatementContext,
 ) -> Result<TextResult, ProcedureStepError> {
     let exec = &session.exec;
     let runs_once = has_builtin_side_effects(sql, exec.mode)
         || has_calls(sql, exec.mode, exec.state.database(), &exec.catalog());
     let mut result = if runs_once {
-        Box::pin(read_once(session, sql, format)).await?
+        Box::pin(read_once(session, sql, format, context)).await?
     } else {
-        let mut plain = session.rows_in(sql, format).await?;
+        let mut plain = session.rows_in(sql, format, context).await?;
         let columns = ambiguous_columns(session, &plain).await?;
         if !columns.is_empty() {
-            Box::pin(read_again(session, (sql, format), &mut plain, &columns)).await?;
+            Box::pin(read_again(session, (sql, format), context, &mut plain, &columns)).await?;
         }
         plain
     };
@@ -57,6 +59,14 @@ pub(crate) async fn read_typed(
         }
     }
     Ok(result)
+}
+
+/// Whether a result of table columns needs nothing that [`read_typed`] would add to it.
+pub(crate) async fn has_exact_text(
+    session: &mut Session,
+    plain: &TextResult,
+) -> Result<bool, ProcedureStepError> {
+    Ok(plain.rows.is_empty() || ambiguous_columns(session, plain).await?.is_empty())
 }
 
 /// Returns what the text of a column's values may not show.
@@ -110,6 +120,7 @@ async fn read_once(
     session: &mut Session,
     sql: &[u8],
     format: ResultFormat,
+    context: StatementContext,
 ) -> Result<TextResult, ProcedureStepError> {
     let mut columns = Vec::new();
     if sql.windows(4).any(|it| it.eq_ignore_ascii_case(b"FROM")) {
@@ -135,7 +146,7 @@ async fn read_once(
         columns.clear();
     }
 
-    let mut result = session.rows_in(detailed.as_deref().unwrap_or(sql), format).await?;
+    let mut result = session.rows_in(detailed.as_deref().unwrap_or(sql), format, context).await?;
     merge_details(session, &mut result, &columns).await?;
     for at in (0..result.columns.len()).filter(|at| columns.iter().all(|it| it.at != *at)) {
         Box::pin(refuse_repeated_times(session, &result, at)).await?;
@@ -258,6 +269,7 @@ async fn resolve_clock(
 async fn read_again(
     session: &mut Session,
     (sql, format): (&[u8], ResultFormat),
+    context: StatementContext,
     plain: &mut TextResult,
     columns: &[DetailedColumn],
 ) -> Result<(), ProcedureStepError> {
@@ -272,7 +284,7 @@ async fn read_again(
     }
     for query in queries.into_iter().flatten() {
         let diagnostics = session.exec.diagnostics.clone();
-        let detailed = Box::pin(session.rows_in(&query, format)).await;
+        let detailed = Box::pin(session.rows_in(&query, format, context)).await;
         session.exec.diagnostics = diagnostics;
         match detailed {
             Err(ProcedureStepError::Raised(it)) if REWRITE_ERRORS.contains(&it.error.number) => {}

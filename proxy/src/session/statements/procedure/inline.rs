@@ -8,7 +8,7 @@ use super::{
 use crate::{
     cluster::memos::SchemaVersion,
     error::{SqlError, failure::Failure},
-    execute::answer::Protocol,
+    execute::{answer::Protocol, statement_context::StatementContext},
     session::Session,
 };
 use shardline_backend::state::SqlLiteral;
@@ -17,10 +17,11 @@ use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::q
 use shardline_programs::value::{TypedValue, Value};
 use shardline_router::{
     plan::{Routine, TableName},
-    procedure::{Target, read::RETURNED},
+    procedure::{Instruction, Procedure, SqlTemplate, Target, read::RETURNED},
+    write_plan::appends::AppendedRows,
 };
 use shardline_rowwise::trigger::{Argument, TriggerProgram, char_value};
-use std::mem::replace;
+use std::sync::Arc;
 
 /// The variables that a server restores when a trigger or function ends.
 const RESTORED_VARIABLES: [&str; 11] = [
@@ -72,7 +73,65 @@ impl Session {
     ) -> Result<Vec<Option<Value>>, ProcedureStepError> {
         let definition =
             ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
-        let name = TableName { database: table.database.clone(), table: trigger.name.clone() };
+        let mut frame = self.trigger_frame(table, trigger, program, &definition, arguments).await?;
+        let zone = self.exec.state.variable("time_zone").cloned();
+        self.run_trigger(table, trigger, &definition, &mut frame).await?;
+        let new_zone = self.exec.state.variable("time_zone").cloned();
+        if new_zone != zone {
+            self.restore_variable("time_zone", zone);
+            Box::pin(self.follow_time_zone(&mut frame, new_zone.as_ref().map(SqlLiteral::as_str)))
+                .await?;
+            self.running_writes.next_zone = Some(new_zone);
+        }
+        let mut results = vec![None; program.variables.len()];
+        for at in frame.assigned.range(..results.len()) {
+            let column = &table.columns[program.variables[*at].column];
+            results[*at] = Some(frame.values[*at].clone().assigned_to(column));
+        }
+        Ok(results)
+    }
+
+    /// Runs a trigger that only appends for each of several rows, and then its joined INSERT statements.
+    /// Returns whether none of those had a warning.
+    pub(crate) async fn fire_appending(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        firings: Vec<Vec<Argument>>,
+    ) -> Result<bool, ProcedureStepError> {
+        let definition =
+            ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
+        let mut appended = Some(AppendedRows::default());
+        for arguments in firings {
+            let mut frame =
+                self.trigger_frame(table, trigger, program, &definition, arguments).await?;
+            frame.appended = appended;
+            self.run_trigger(table, trigger, &definition, &mut frame).await?;
+            appended = frame.appended;
+        }
+
+        for insert in appended.unwrap_or_default().into_statements() {
+            let code = vec![Instruction::Run(SqlTemplate::plain(&insert))];
+            let mut frame = Frame::new(Arc::new(Procedure { code, ..Procedure::default() }));
+            self.exec.diagnostics.clear();
+            self.run_trigger(table, trigger, &definition, &mut frame).await?;
+            if self.exec.diagnostics.count() > 0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns the variables of one firing.
+    async fn trigger_frame(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        definition: &ProcedureDefinition,
+        arguments: Vec<Argument>,
+    ) -> Result<Frame, ProcedureStepError> {
         let mut frame = Frame::new(definition.procedure.clone());
         frame.row_columns = program.variables.len();
         frame.documents = self.json_variables(table, program).await?;
@@ -89,29 +148,24 @@ impl Session {
                 frame.set(at, value, self.exec.mode.is_mariadb());
             }
         }
+        Ok(frame)
+    }
 
-        let zone = self.exec.state.variable("time_zone").cloned();
-        self.row_by_row
-            .in_use
-            .push(TableName { database: table.database.clone(), table: table.name.clone() });
+    async fn run_trigger(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        definition: &ProcedureDefinition,
+        frame: &mut Frame,
+    ) -> Result<(), ProcedureStepError> {
+        let name =
+            |name: &str| TableName { database: table.database.clone(), table: name.to_owned() };
+        self.running_writes.in_use.push(name(&table.name));
         let options = self.enter_substatement();
-        let run = self.run_inline(&definition, &name, &mut frame, Vec::new()).await;
+        let run = self.run_inline(definition, &name(&trigger.name), frame, Vec::new()).await;
         self.leave_substatement(options);
-        self.row_by_row.in_use.pop();
-        run?;
-        let new_zone = self.exec.state.variable("time_zone").cloned();
-        if new_zone != zone {
-            self.restore_variable("time_zone", zone);
-            Box::pin(self.follow_time_zone(&mut frame, new_zone.as_ref().map(SqlLiteral::as_str)))
-                .await?;
-            self.row_by_row.next_zone = Some(new_zone);
-        }
-        let mut results = vec![None; program.variables.len()];
-        for at in frame.assigned.range(..results.len()) {
-            let column = &table.columns[program.variables[*at].column];
-            results[*at] = Some(frame.values[*at].clone().assigned_to(column));
-        }
-        Ok(results)
+        self.running_writes.in_use.pop();
+        run
     }
 
     /// Returns a trigger's variables that are `JSON` columns of MariaDB. The catalog has them as
@@ -186,7 +240,6 @@ impl Session {
     ) -> Result<(), ProcedureStepError> {
         let outer = self.nest()?;
         let before = self.enter_context(definition, name).inspect_err(|_| self.nesting = outer)?;
-        let is_checked = replace(&mut self.views_inlined, false);
         let (values, affected) = (&self.exec.values, self.affected);
         let counters = (values.last_insert_id, values.found_rows, values.row_count);
         frame.conversions =
@@ -203,7 +256,7 @@ impl Session {
         let run = run.await;
         let values = &mut self.exec.values;
         (values.last_insert_id, values.found_rows, values.row_count) = counters;
-        (self.affected, self.views_inlined, self.nesting) = (affected, is_checked, outer);
+        (self.affected, self.nesting) = (affected, outer);
         self.leave_context(before);
         run
     }
@@ -239,6 +292,7 @@ impl Session {
         &mut self,
         name: &TableName,
         arguments: &[Vec<u8>],
+        caller: StatementContext,
     ) -> Result<String, ProcedureStepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
@@ -256,7 +310,8 @@ impl Session {
         }
         let mut given = Vec::new();
         for (at, argument) in arguments.iter().enumerate() {
-            let value = self.evaluate_as(&frame.procedure.variables[at].kind, argument).await?;
+            let value =
+                self.evaluate_as(&frame.procedure.variables[at].kind, argument, caller).await?;
             given.push((Target::Local(at), value));
         }
         self.functions.push(name.clone());

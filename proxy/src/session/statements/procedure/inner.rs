@@ -13,7 +13,10 @@ use crate::{
         SqlError,
         failure::{Failure, server_error},
     },
-    execute::{Position, answer::Protocol, statement::Statement, transaction::commit::is_guarded},
+    execute::{
+        Position, answer::Protocol, statement::Statement, statement_context::StatementContext,
+        transaction::commit::is_guarded,
+    },
     session::Session,
 };
 use bytes::{Buf, Bytes, BytesMut};
@@ -27,6 +30,7 @@ use shardline_wire::{
     packet::{HEADER_LENGTH, PAYLOAD_MAX},
     response::{ERR, OK, ends_rows},
     row::TextRow,
+    spool::Spool,
 };
 use std::time::Instant;
 
@@ -67,7 +71,7 @@ impl Session {
         {
             return Ok(());
         }
-        if self.row_by_row.scopes > 0 {
+        if self.running_writes.scopes > 0 {
             let text = "Not allowed to return a result set from a trigger or function";
             return Err(SqlError::of_program(1415, b"0A000", text).into());
         }
@@ -185,7 +189,16 @@ impl Session {
 
     /// Runs a query and returns its rows in UTF-8, without sending them to the client.
     pub(crate) async fn rows(&mut self, sql: &[u8]) -> Result<TextResult, ProcedureStepError> {
-        self.rows_in(sql, ResultFormat::default()).await
+        self.rows_for(sql, StatementContext::default()).await
+    }
+
+    /// Like [`Session::rows`], for a part of a statement with this context.
+    pub(crate) async fn rows_for(
+        &mut self,
+        sql: &[u8],
+        whole: StatementContext,
+    ) -> Result<TextResult, ProcedureStepError> {
+        self.rows_in(sql, ResultFormat::default(), whole.for_part()).await
     }
 
     /// Returns the cheapest format that changes no value of a query's result.
@@ -206,7 +219,7 @@ impl Session {
         sql: &[u8],
     ) -> Result<TextResult, ProcedureStepError> {
         let format = self.exact_format(sql);
-        super::details::read_typed(self, sql, format).await
+        super::details::read_typed(self, sql, format, StatementContext::default()).await
     }
 
     /// Returns the rows of a cursor, last first.
@@ -247,10 +260,11 @@ impl Session {
         &mut self,
         sql: &[u8],
         format: ResultFormat,
+        context: StatementContext,
     ) -> Result<TextResult, ProcedureStepError> {
         let protocol = if format.is_binary { Protocol::Binary } else { Protocol::Text };
         let names = self.set_result_charset(format)?;
-        let rows = self.read_rows(sql, protocol).await;
+        let rows = self.read_rows(sql, protocol, context).await;
         self.exec.state.set_names(names);
         rows
     }
@@ -260,16 +274,17 @@ impl Session {
         &mut self,
         sql: &[u8],
     ) -> Result<TextResult, ProcedureStepError> {
-        self.read_rows(sql, Protocol::Text).await
+        self.read_rows(sql, Protocol::Text, StatementContext::default()).await
     }
 
     async fn read_rows(
         &mut self,
         sql: &[u8],
         protocol: Protocol,
+        context: StatementContext,
     ) -> Result<TextResult, ProcedureStepError> {
         let (row_count, found_rows) = (self.exec.values.row_count, self.exec.values.found_rows);
-        let response = self.response_in(sql, protocol).await;
+        let response = self.response_in(sql, protocol, context).await;
         self.exec.values.row_count = row_count;
         if !calculates_found_rows(sql) {
             self.exec.values.found_rows = found_rows;
@@ -282,16 +297,20 @@ impl Session {
 
     /// Runs a statement and returns its response, without sending it to the client.
     pub(crate) async fn response(&mut self, sql: &[u8]) -> Result<Response, ProcedureStepError> {
-        self.response_in(sql, Protocol::Text).await
+        self.response_in(sql, Protocol::Text, StatementContext::default()).await
     }
 
-    async fn response_in(
+    /// Like [`Session::response`], in any protocol and context.
+    pub(crate) async fn response_in(
         &mut self,
         sql: &[u8],
         protocol: Protocol,
+        context: StatementContext,
     ) -> Result<Response, ProcedureStepError> {
         let lifted = self.exec.lift_limits();
-        let held = self.held(inner(sql, protocol), ROWS_BYTES_MAX, Overflow::Drop).await;
+        let held = self
+            .held(Statement { context, ..inner(sql, protocol) }, ROWS_BYTES_MAX, Overflow::Drop)
+            .await;
         self.exec.restore_limits(lifted);
         let held = held?;
         if held.overflown {
@@ -321,13 +340,33 @@ impl Session {
         &mut self,
         sql: &[u8],
     ) -> Result<TypedValue, ProcedureStepError> {
-        let Cell { column, value } = Self::only_cell(self.exact_rows(sql).await?)?;
+        self.exact_value_for(sql, StatementContext::default()).await
+    }
+
+    /// Like [`Session::exact_value`], for a part of a statement with this context.
+    pub(super) async fn exact_value_for(
+        &mut self,
+        sql: &[u8],
+        whole: StatementContext,
+    ) -> Result<TypedValue, ProcedureStepError> {
+        let format = self.exact_format(sql);
+        let rows = super::details::read_typed(self, sql, format, whole.for_part()).await?;
+        let Cell { column, value } = Self::only_cell(rows)?;
         Ok(self.typed_row(&[column], &[value]).pop().unwrap_or(Value::Null.into()))
     }
 
     /// Runs a scalar query and returns its value as UTF-8 text.
     pub(crate) async fn cell(&mut self, sql: &[u8]) -> Result<Cell, ProcedureStepError> {
-        Self::only_cell(self.rows(sql).await?)
+        self.cell_for(sql, StatementContext::default()).await
+    }
+
+    /// Like [`Session::cell`], for a part of a statement with this context.
+    pub(crate) async fn cell_for(
+        &mut self,
+        sql: &[u8],
+        whole: StatementContext,
+    ) -> Result<Cell, ProcedureStepError> {
+        Self::only_cell(self.rows_for(sql, whole).await?)
     }
 
     fn only_cell(mut rows: TextResult) -> Result<Cell, ProcedureStepError> {
@@ -349,7 +388,12 @@ impl Session {
         max: usize,
         overflow: Overflow,
     ) -> Result<HeldOutput, ProcedureStepError> {
-        self.exec.client.connection.hold(max, overflow);
+        if overflow == Overflow::Spool {
+            let spool = Spool::new(self.exec.shared.startup.limits.cursor_bytes_max);
+            self.exec.client.connection.hold_all(max, spool);
+        } else {
+            self.exec.client.connection.hold(max, overflow);
+        }
         let transaction = &self.exec.transaction;
         let needs_transaction = transaction.is_in_substatement() && transaction.has_begun();
         let is_in_compound = self.is_in_compound();
@@ -364,24 +408,24 @@ impl Session {
         }
         self.sync_entered_shards_within(is_in_compound);
         let held = self.exec.client.connection.take_held();
+        // After an overflow the client may have part of the response, so no handler may run.
+        let is_whole = !held.overflown || overflow == Overflow::Spool;
         match done {
             Ok(()) => Ok(held),
-            Err(Failure::Forwarded) if !held.overflown => match last_error(held.packets) {
-                Some(error) => match server_error(&error) {
-                    error if self.is_interrupted(&error) => {
-                        Err(ProcedureStepError::Ended(error.into()))
-                    }
-                    error if self.can_continue_after(&error) || self.row_by_row.scopes == 0 => {
-                        Err(error.into())
-                    }
-                    error => Err(ProcedureStepError::Ended(error.into())),
-                },
-                None => {
-                    Err(SqlError::internal("cannot decode a shard's error in a procedure").into())
-                }
-            },
-            // After an overflow the client has part of the response, so no handler may run.
-            Err(Failure::Sql(error)) if !held.overflown && self.can_continue_after(&error) => {
+            Err(Failure::Forwarded) if is_whole => {
+                let error = if held.overflown {
+                    self.exec.diagnostics.conditions().pop()
+                } else {
+                    last_error(held.packets).map(|it| server_error(&it))
+                };
+                let error = error.ok_or_else(|| {
+                    SqlError::internal("cannot decode a shard's error in a procedure")
+                })?;
+                let is_raised = !self.is_interrupted(&error)
+                    && (self.can_continue_after(&error) || self.running_writes.scopes == 0);
+                Err(if is_raised { error.into() } else { ProcedureStepError::Ended(error.into()) })
+            }
+            Err(Failure::Sql(error)) if is_whole && self.can_continue_after(&error) => {
                 Err(error.into())
             }
             Err(failure) => Err(ProcedureStepError::Ended(failure)),
@@ -390,7 +434,7 @@ impl Session {
 }
 
 /// Splits off the next payload; `None` if it is incomplete or spans several packets.
-fn next(packets: &mut BytesMut) -> Option<Bytes> {
+pub(super) fn next(packets: &mut BytesMut) -> Option<Bytes> {
     let header = packets.get(..HEADER_LENGTH)?;
     let length =
         usize::from(header[0]) | usize::from(header[1]) << 8 | usize::from(header[2]) << 16;
@@ -433,12 +477,20 @@ fn decoded(
         if ends_rows(&payload, capabilities) {
             return Some(TextResult { columns, rows });
         }
-        if protocol == Protocol::Binary {
-            rows.push(shardline_results::binary_row::as_text(&payload, &columns)?);
-            continue;
-        }
-        let value = |value: Option<&[u8]>| value.map(|value| payload.slice_ref(value));
-        let row: Result<Vec<_>, _> = TextRow::new(&payload).map(|one| one.map(value)).collect();
-        rows.push(row.ok().filter(|row| row.len() == columns.len())?);
+        rows.push(decode_row(&payload, &columns, protocol)?);
     }
+}
+
+/// Returns the values of a row as text.
+pub(super) fn decode_row(
+    payload: &Bytes,
+    columns: &[ColumnDefinition],
+    protocol: Protocol,
+) -> Option<Vec<Option<Bytes>>> {
+    if protocol == Protocol::Binary {
+        return shardline_results::binary_row::as_text(payload, columns);
+    }
+    let value = |value: Option<&[u8]>| value.map(|value| payload.slice_ref(value));
+    let row: Result<Vec<_>, _> = TextRow::new(payload).map(|one| one.map(value)).collect();
+    row.ok().filter(|row| row.len() == columns.len())
 }

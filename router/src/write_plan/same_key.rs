@@ -1,14 +1,14 @@
 //! Proves that a trigger uses only those rows of a colocated table that have its own row's shard key.
 //! It knows a few plain statement forms, and rejects any other.
 
-use shardline_model::{
-    catalog::{Catalog, Table},
-    details::{RowEvent, Trigger},
-};
-use shardline_router::{
+use crate::{
     call_dependencies,
     cursor::Cursor,
     lexer::{Lexer, SqlMode, TokenKind},
+};
+use shardline_model::{
+    catalog::{Catalog, Table},
+    details::{RowEvent, Trigger},
 };
 
 /// The keywords after which a condition may not be a conjunction of its parts.
@@ -17,7 +17,7 @@ const NOT_CONJUNCTIONS: [&str; 5] = ["OR", "XOR", "BETWEEN", "CASE", "UNION"];
 const AFTER_CONJUNCT: [&str; 6] = ["AND", "ORDER", "LIMIT", "INTO", "FOR", "LOCK"];
 
 /// Whether every use of `other` by a trigger of `table` has the shard key of the trigger's row.
-pub(crate) fn holds(
+pub(super) fn holds(
     (table, trigger, mode): (&Table, &Trigger, SqlMode),
     other: &Table,
     catalog: &Catalog,

@@ -1,35 +1,40 @@
-//! Runs the steps of a row-by-row write in a session, and collects the client's response.
+//! Runs the steps of a write in a session, and collects the client's response.
 
-use super::{StatementScope, restore_checks, skip_checks};
+use super::StatementScope;
 use crate::{
     cluster::{exact_definition, memos::SchemaVersion},
     error::{SqlError, failure::Failure},
     execute::{
         Executor, Position,
-        answer::Table as ResultTable,
+        answer::{Protocol, Table as ResultTable},
         diagnostics::{Diagnostics, Level},
         statement::Statement,
+        statement_context::{Origin, StatementContext},
     },
     session::{
         Session,
         pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
-        statements::procedure::{ProcedureStepError, details::read_typed, inner::Response},
+        statements::procedure::{
+            ProcedureStepError,
+            details::{has_exact_text, read_typed},
+            inner::Response,
+            row_stream::RowStream,
+        },
     },
 };
-use shardline_backend::state::SqlLiteral;
+use shardline_backend::{TextResult, state::SqlLiteral};
 use shardline_model::{
-    catalog::{Column, Table},
+    catalog::{Column, Table, TableKind},
     details::Trigger,
     id::TableId,
 };
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
 use shardline_router::{
-    plan::{Plan, Scatter, ShardStatement, shard_tag},
-    reserved::ROW_BY_ROW,
+    plan::{Plan, Scatter, ShardStatement, TableName, shard_tag},
     write_statement::{WriteBody, WriteStatement},
 };
 use shardline_rowwise::{
-    ExactColumn, Host, Outcome,
+    ExactColumn, Host, Outcome, Page,
     trigger::{Argument, TriggerProgram},
 };
 use shardline_txn_driver::isolation::Isolation;
@@ -68,51 +73,34 @@ impl<'s> SessionHost<'s> {
         self.response
     }
 
-    /// Runs a step with the servers' checks and triggers off.
-    async fn step(&mut self, sql: &[u8]) -> Result<Response, ProcedureStepError> {
-        let session = &mut *self.session;
-        let mark = |exec: &mut Executor, value: SqlLiteral| {
-            exec.state
-                .set_user_variable(ROW_BY_ROW, value)
-                .map_err(|error| SqlError::internal(error.to_string()))
-        };
-        mark(&mut session.exec, SqlLiteral::integer(1))?;
-        let checks = skip_checks(&mut session.exec);
-        let allows_ids = replace(&mut session.exec.settings.allow_explicit_ids, true);
-        let is_checked = replace(&mut session.views_inlined, true);
-        session.row_by_row.is_step = true;
-        let done = match &checks {
-            Ok(_) => session.response(sql).await,
-            Err(error) => Err(error.clone().into()),
-        };
-        session.row_by_row.is_step = false;
-        (session.views_inlined, session.exec.settings.allow_explicit_ids) =
-            (is_checked, allows_ids);
-        if session.importer.is_none() {
-            mark(&mut session.exec, SqlLiteral::null())?;
-        }
-        restore_checks(&mut session.exec, checks?);
-        done
-    }
-
     async fn read(
         &mut self,
         sql: &[u8],
         format: ResultFormat,
     ) -> Result<Vec<Vec<TypedValue>>, ProcedureStepError> {
-        // The privileges of the client's statement are checked, and constraints need none.
-        let is_checked = replace(&mut self.session.views_inlined, true);
-        let result = read_typed(self.session, sql, format).await;
-        self.session.views_inlined = is_checked;
-        let result = result?;
+        let result = read_typed(self.session, sql, format, query_context()).await?;
+        Ok(self.typed_rows(&result))
+    }
+
+    fn typed_rows(&self, result: &TextResult) -> Vec<Vec<TypedValue>> {
         let rows = result.rows.iter().map(|row| self.session.typed_row(&result.columns, row));
         let mode = self.session.exec.mode;
-        Ok(rows.map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect())
+        rows.map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
     }
+}
+
+/// The privileges of the client's statement are checked, and constraints need none.
+fn query_context() -> StatementContext {
+    StatementContext::of(Origin::Derived)
+}
+
+fn literals(rows: Vec<Vec<TypedValue>>) -> Vec<Vec<Value>> {
+    rows.into_iter().map(|row| row.into_iter().map(TypedValue::into_literal).collect()).collect()
 }
 
 impl Host for SessionHost<'_> {
     type Failure = ProcedureStepError;
+    type Rows = RowStream;
 
     fn error_of(failure: &Self::Failure) -> Option<&SqlError> {
         match failure {
@@ -122,11 +110,22 @@ impl Host for SessionHost<'_> {
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        let rows = self.read(sql, ResultFormat::default()).await?;
-        Ok(rows
-            .into_iter()
-            .map(|row| row.into_iter().map(TypedValue::into_literal).collect())
-            .collect())
+        self.read(sql, ResultFormat::default()).await.map(literals)
+    }
+
+    async fn open_rows(&mut self, sql: &[u8]) -> Result<RowStream, Self::Failure> {
+        let format = self.session.exact_format(sql);
+        Box::pin(RowStream::open(self.session, sql, format, query_context())).await
+    }
+
+    async fn next_rows(
+        &mut self,
+        rows: &mut RowStream,
+        count: usize,
+    ) -> Result<Page, Self::Failure> {
+        let page = rows.next_page(count).await?;
+        let is_exact = Box::pin(has_exact_text(self.session, &page)).await?;
+        Ok(Page { rows: literals(self.typed_rows(&page)), is_exact })
     }
 
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
@@ -144,10 +143,11 @@ impl Host for SessionHost<'_> {
             return Ok(true);
         }
         let sql = format!("SELECT 1 FROM {selection}");
-        let is_checked = replace(&mut session.views_inlined, true);
-        let PlannedStatement { catalog, plan } =
-            session.planned(&Statement::text(sql.as_bytes(), Position::Only), None);
-        session.views_inlined = is_checked;
+        let statement = Statement {
+            context: query_context(),
+            ..Statement::text(sql.as_bytes(), Position::Only)
+        };
+        let PlannedStatement { catalog, plan } = session.planned(&statement, None);
 
         let shards = match plan.map(|it| it.plan) {
             Ok(Plan::Scatter(scatter)) => scatter.parts.iter().map(|it| it.shard).collect(),
@@ -166,7 +166,8 @@ impl Host for SessionHost<'_> {
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {
         let before = self.session.exec.values.last_insert_id;
         self.session.exec.diagnostics.clear();
-        let response = self.step(sql).await?;
+        let context = StatementContext::of(Origin::WriteStep);
+        let response = self.session.response_in(sql, Protocol::Text, context).await?;
         let exec = &mut self.session.exec;
         let after = replace(&mut exec.values.last_insert_id, before);
         let mut outcome =
@@ -202,6 +203,33 @@ impl Host for SessionHost<'_> {
         arguments: Vec<Argument>,
     ) -> Result<Vec<Option<Value>>, Self::Failure> {
         Box::pin(self.session.fire_trigger(table, trigger, program, arguments)).await
+    }
+
+    async fn fire_appending(
+        &mut self,
+        table: &Table,
+        trigger: &Trigger,
+        program: &TriggerProgram,
+        firings: Vec<Vec<Argument>>,
+    ) -> Result<bool, Self::Failure> {
+        Box::pin(self.session.fire_appending(table, trigger, program, firings)).await
+    }
+
+    async fn can_roll_back(&mut self, table: &Table) -> bool {
+        let exec = &self.session.exec;
+        let name = TableName { database: table.database.clone(), table: table.name.clone() };
+        let catalog = exec.catalog();
+        let shard = match table.kind {
+            _ if exec.is_temporary(&name) => return false,
+            TableKind::Single { shard } => Some(shard),
+            TableKind::Sharded(_) | TableKind::Broadcast => catalog.open_shards().first().copied(),
+        };
+        let Some(shard) = shard else { return false };
+        Box::pin(exec.shared.distributed.is_transactional(&catalog, shard, &name.into())).await
+    }
+
+    fn id_step(&self) -> u64 {
+        self.session.exec.id_series().map_or(1, |(step, _)| step)
     }
 
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
@@ -260,7 +288,7 @@ impl Host for SessionHost<'_> {
     }
 
     fn adopt_time_zone(&mut self) {
-        if let Some(zone) = self.session.row_by_row.next_zone.take() {
+        if let Some(zone) = self.session.running_writes.next_zone.take() {
             self.session.restore_variable("time_zone", zone);
         }
     }

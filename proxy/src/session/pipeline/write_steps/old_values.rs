@@ -3,51 +3,37 @@
 use super::host::SessionHost;
 use crate::{
     error::failure::Failure,
-    execute::statement::Statement,
+    execute::{
+        statement::Statement,
+        statement_context::{OldValues, StatementContext},
+    },
     session::{Session, statements::procedure::inner::ROWS_BYTES_MAX},
 };
-use shardline_model::catalog::Catalog;
-use shardline_router::write_statement::WriteStatement;
 use shardline_rowwise::{
-    Settings,
+    Request,
     old_values::{self, PreparedWrite},
 };
 use shardline_wire::connection::Overflow;
 
-/// What is known of the generated values that the running write replaces.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum OldValues {
-    #[default]
-    Unread,
-    /// Some are from another time zone.
-    Differing,
-    /// A staged write may compute them again.
-    Reproducible,
-}
-
-/// Returns false, having changed nothing, if the write must run row by row.
+/// Returns false, having changed nothing, if the proxy must run the write's steps.
 pub(super) async fn run(
     session: &mut Session,
     statement: Statement<'_>,
-    write: &WriteStatement,
-    catalog: &Catalog,
-    settings: Settings,
+    request: Request<'_>,
 ) -> Result<bool, Failure> {
     let observed = session.exec.observed.clone();
     let is_pinned = session.exec.pin_timestamp()?;
     let scope = session.begin_scope()?;
     let run = async {
         let mut host = SessionHost::new(session, &scope);
-        let prepared =
-            old_values::prepare(&mut host, catalog, settings, write, statement.sql).await;
+        let prepared = old_values::prepare(&mut host, request).await;
         session.exec.diagnostics.clear();
         let Some(PreparedWrite { sql, may_be_staged }) = prepared? else { return Ok(None) };
-        session.row_by_row.old_values =
-            if may_be_staged { OldValues::Reproducible } else { OldValues::Differing };
+        let old_values = if may_be_staged { OldValues::Reproducible } else { OldValues::Differing };
+        let context = StatementContext { old_values, ..statement.context };
         // The response waits for the commit.
-        let held = session.held(statement.written_as(&sql), ROWS_BYTES_MAX, Overflow::Send).await;
-        session.row_by_row.old_values = OldValues::Unread;
-        held.map(Some)
+        let prepared = Statement { context, ..statement.written_as(&sql) };
+        session.held(prepared, ROWS_BYTES_MAX, Overflow::Send).await.map(Some)
     };
     let done = run.await.map_err(Failure::from);
     let done = session.end_scope(scope, done).await;

@@ -1,0 +1,76 @@
+-- Writes whose rows pass their triggers and foreign key checks in batches.
+#! loosely
+CREATE DATABASE batches;
+USE batches;
+CREATE TABLE account (id INT PRIMARY KEY, balance DECIMAL(9,2) NOT NULL, kind ENUM('', 'low', 'high'), note VARCHAR(5), CHECK (balance < 1000)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, account INT NOT NULL, amount DECIMAL(9,2), kind INT, note VARCHAR(3)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE closed (id INT PRIMARY KEY, balance DECIMAL(9,2)) /*!999999 SHARD BY HASH (balance) */;
+CREATE TRIGGER opened AFTER INSERT ON account FOR EACH ROW INSERT INTO history (account, amount, kind) VALUES (NEW.id, NEW.balance, NEW.kind + 0);
+CREATE TRIGGER changed AFTER UPDATE ON account FOR EACH ROW BEGIN IF NEW.balance < 0 THEN SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = 'overdrawn'; ELSEIF NEW.balance <> OLD.balance THEN INSERT INTO history SET account = NEW.id, amount = NEW.balance - OLD.balance, note = NEW.note; ELSE INSERT INTO history (account) VALUES (-OLD.id); END IF; END;
+CREATE TRIGGER closing BEFORE DELETE ON account FOR EACH ROW INSERT INTO closed VALUES (OLD.id, OLD.balance);
+
+-- The appended rows keep their order.
+INSERT INTO account VALUES (5, 50.004, 'low', 'a'), (3, 30, 'high', 'b'), ('1', 10, NULL, NULL), (4, 40, '', 'd'), (2, 20, 2, 'e'), (6, 60, 1, 'f');
+UPDATE account SET balance = balance + id % 2;
+UPDATE account a SET a.balance = a.balance * 2, note = LEFT(balance, 2) WHERE id > 1 ORDER BY id DESC LIMIT 4;
+UPDATE account JOIN (SELECT 2 id, 7 n UNION SELECT 3, 7 UNION SELECT 5, 9) d USING (id) SET balance = n;
+SELECT account, amount, kind, note FROM history ORDER BY id;
+
+-- The first row that fails gives the error, and nothing remains.
+#! error 1644
+UPDATE account SET balance = IF(id = 2, -1, IF(id = 5, 2000, 1));
+#! error 1406
+UPDATE account SET balance = IF(id = 5, -1, 1), note = IF(id = 2, 'long', 'ok');
+#! error 1062
+INSERT INTO account VALUES (7, 1, 1, ''), (3, 1, 1, ''), (8, 5000, 1, '');
+SELECT COUNT(*) FROM history;
+
+-- IGNORE skips single rows.
+INSERT IGNORE INTO account VALUES (7, 1, 1, ''), (3, 1, 1, ''), (8, 2, 1, '');
+INSERT IGNORE INTO account SELECT id + 10, balance, kind, note FROM account ORDER BY id;
+DELETE FROM account WHERE id > 12;
+SELECT * FROM closed ORDER BY id;
+SELECT * FROM account ORDER BY id;
+SELECT account, amount, kind, note FROM history ORDER BY id;
+
+-- Without strict mode, NULL is an error for the trigger's one row, though not for several.
+SET sql_mode = '';
+CREATE TABLE strict_log (id INT PRIMARY KEY, n INT NOT NULL) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE source (id INT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER copying AFTER INSERT ON source FOR EACH ROW INSERT INTO strict_log VALUES (NEW.id + 1, NEW.n);
+#! error 1048
+INSERT INTO source VALUES (1, 1), (2, NULL), (3, 3), (4, NULL), (5, NULL), (6, NULL), (7, NULL), (8, NULL);
+SELECT * FROM strict_log;
+SET sql_mode = DEFAULT;
+
+-- A rollback leaves rows in a nontransactional table, so they must be appended only once.
+CREATE TABLE plain_log (n INT) ENGINE = MyISAM;
+CREATE TABLE limited (id INT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO limited VALUES (1, 1), (2, 2), (3, 3);
+CREATE TRIGGER noting AFTER UPDATE ON limited FOR EACH ROW BEGIN INSERT INTO plain_log VALUES (NEW.n); IF NEW.n > 3 THEN SIGNAL SQLSTATE '45000'; END IF; END;
+#! error 1644
+UPDATE limited SET n = n + 1;
+SELECT * FROM plain_log ORDER BY n;
+
+-- A parent must come before its child, or be that row.
+CREATE TABLE node (id VARCHAR(5) PRIMARY KEY, parent VARCHAR(5), FOREIGN KEY (parent) REFERENCES node (id)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO node VALUES ('a', NULL), ('b', 'a'), ('c', 'c'), ('d', 'b');
+INSERT INTO node VALUES ('e', 'D'), ('f', 'E');
+#! error 1452
+INSERT INTO node VALUES ('g', 'h'), ('h', 'a');
+#! error 1452
+INSERT INTO node VALUES ('g', 'H'), ('h', 'a');
+INSERT IGNORE INTO node VALUES ('g', 'h'), ('h', 'a'), ('a', 'h'), ('i', 'g');
+UPDATE node SET parent = CONCAT(id, '') WHERE id > 'b';
+SELECT * FROM node ORDER BY id;
+
+-- Triggers see generated ids.
+CREATE TABLE ticket (id INT AUTO_INCREMENT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE issued (n INT PRIMARY KEY, ticket INT) /*!999999 SHARD BY HASH (n) */;
+CREATE TRIGGER issuing AFTER INSERT ON ticket FOR EACH ROW INSERT INTO issued VALUES (NEW.n, NEW.id);
+INSERT INTO ticket (n) VALUES (1), (2), (3), (4), (5);
+SELECT n FROM ticket WHERE id = LAST_INSERT_ID();
+SET auto_increment_increment = 3;
+INSERT INTO ticket VALUES (NULL, 6), (0, 7), (DEFAULT, 8);
+SET auto_increment_increment = 1;
+SELECT issued.n, ticket.n FROM issued JOIN ticket ON ticket.id = issued.ticket ORDER BY 1;
