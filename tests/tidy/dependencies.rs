@@ -21,7 +21,12 @@ const PERMISSIVE: [&str; 13] = [
 ];
 
 fn cargo(arguments: &[&str]) -> String {
-    let output = Command::new(env!("CARGO")).args(arguments).arg("--offline").current_dir(root()).output().expect("cargo runs");
+    let output = Command::new(env!("CARGO"))
+        .args(arguments)
+        .arg("--offline")
+        .current_dir(root())
+        .output()
+        .expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("UTF-8")
 }
@@ -34,7 +39,11 @@ fn is_permissive(expression: &str) -> bool {
 
 #[test]
 fn every_dependency_has_a_permissive_licence() {
-    assert!(is_permissive("ISC AND (GPL-2.0-only OR MIT)") && !is_permissive("MIT AND GPL-2.0-only") && !is_permissive(""));
+    assert!(
+        is_permissive("ISC AND (GPL-2.0-only OR MIT)")
+            && !is_permissive("MIT AND GPL-2.0-only")
+            && !is_permissive("")
+    );
 
     let tree = cargo(&["tree", "--workspace", "--prefix", "none", "--format", "{l}|{p}"]);
     let packages = Vec::from_iter(tree.lines().filter_map(|line| line.split_once('|')));
@@ -58,9 +67,12 @@ fn every_declared_dependency_is_used() {
         let folders = Vec::from_iter(targets.filter_map(|it| {
             fs::canonicalize(it["src_path"].as_str()?).ok()?.parent().map(ToOwned::to_owned)
         }));
-        let own = Vec::from_iter(sources.iter().filter(|(path, _)| folders.iter().any(|it| path.starts_with(it))));
+        let own = Vec::from_iter(
+            sources.iter().filter(|(path, _)| folders.iter().any(|it| path.starts_with(it))),
+        );
         for dependency in package["dependencies"].as_array().expect("dependencies") {
-            let name = dependency["rename"].as_str().or(dependency["name"].as_str()).expect("a name");
+            let name =
+                dependency["rename"].as_str().or(dependency["name"].as_str()).expect("a name");
             let path = name.replace('-', "_");
             if !own.iter().any(|(_, text)| text.contains(&path)) {
                 unused.push(format!("{name} in {}", shown(&folders[0])));
