@@ -87,7 +87,7 @@ async fn measure(args: &Args) -> Result<Vec<Line>> {
             }
         }
         let round_trips = round_trips(&mut sessions[1], case, &mut fresh).await?;
-        lines.push(Line::new(case.name, times.map(median), round_trips));
+        lines.push(Line::new(case, times.map(median), round_trips));
     }
     Ok(lines)
 }

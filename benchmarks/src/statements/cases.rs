@@ -1,4 +1,4 @@
-//! The benchmark's tables and statements. Each case reads or writes at most 100 rows.
+//! The benchmark's tables and statements. Each case reads or writes at most 1,000 rows.
 
 /// Rows per INSERT while loading.
 const INSERT_ROWS: usize = 5_000;
@@ -69,14 +69,32 @@ pub(super) fn database(rows: u64) -> impl Iterator<Item = String> {
             step.repeat(4)
         ),
     ];
+    let by_id = "/*!999999 SHARD BY HASH (id) */";
+    let batches = [
+        format!("CREATE TABLE audited (id BIGINT PRIMARY KEY, bal BIGINT NOT NULL) {by_id}"),
+        format!(
+            "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, acct BIGINT, amount BIGINT) {by_id}"
+        ),
+        format!(
+            "CREATE TABLE node (id BIGINT PRIMARY KEY, parent BIGINT, FOREIGN KEY (parent) REFERENCES node (id)) {by_id}"
+        ),
+        "INSERT INTO audited SELECT id, bal FROM acct WHERE id <= 1000".to_owned(),
+        "INSERT INTO node VALUES (1, NULL)".to_owned(),
+        "CREATE TRIGGER audit AFTER UPDATE ON audited FOR EACH ROW \
+         INSERT INTO history (acct, amount) VALUES (NEW.id, NEW.bal - OLD.bal)"
+            .to_owned(),
+    ];
     let create = [format!("CREATE DATABASE of_{rows}"), format!("USE of_{rows}")];
-    create.into_iter().chain(TABLES.into_iter().flat_map(table)).chain(routines)
+    create.into_iter().chain(TABLES.into_iter().flat_map(table)).chain(routines).chain(batches)
 }
 
 /// Statements that are timed together.
 pub(super) struct Case {
     pub(super) name: &'static str,
-    /// Separated by `; `. `{new}` stands for an unused id, and `{lines}` for 100 new rows of `log`.
+    /// Target: its maximum latency relative to one server.
+    pub(super) overhead_max: f64,
+    /// Separated by `; `. `{new}` stands for an unused id, `{lines}` for 100 new rows of `log`, and
+    /// `{nodes}` for a chain of 1,000 new rows of `node`.
     sql: &'static str,
 }
 
@@ -88,13 +106,24 @@ impl Case {
             let lines = (*fresh + 1..=*fresh + 100).map(|id| format!("({id},'x')"));
             sql = sql.replace("{lines}", &Vec::from_iter(lines).join(","));
         }
-        *fresh += 100;
+        if sql.contains("{nodes}") {
+            let parents = [1].into_iter().chain(*fresh + 1..);
+            let nodes = (*fresh + 1..=*fresh + 1_000)
+                .zip(parents)
+                .map(|(id, parent)| format!("({id},{parent})"));
+            sql = sql.replace("{nodes}", &Vec::from_iter(nodes).join(","));
+        }
+        *fresh += 1_000;
         sql.split("; ").map(str::to_owned).collect()
     }
 }
 
 const fn case(name: &'static str, sql: &'static str) -> Case {
-    Case { name, sql }
+    Case { name, overhead_max: 10.0, sql }
+}
+
+const fn batch(name: &'static str, sql: &'static str) -> Case {
+    Case { name, overhead_max: 8.0, sql }
 }
 
 /// With 3 shards, accounts 1 and 2 are on one shard and account 3 on another.
@@ -150,7 +179,17 @@ pub(super) const ALL: &[Case] = &[
         "WITH r AS (SELECT id, product_id, ROW_NUMBER() OVER (PARTITION BY product_id ORDER BY total \
          DESC) rn FROM orders) SELECT * FROM r WHERE rn = 1 AND product_id BETWEEN 70 AND 79",
     ),
-    case(
+    batch("UPDATE of 1,000 rows with an audit trigger", "UPDATE audited SET bal = bal + 1"),
+    batch("INSERT of 1,000 rows with a self-reference", "INSERT INTO node VALUES {nodes}"),
+    batch(
+        "INSERT IGNORE of 10 rows from a query",
+        "INSERT IGNORE INTO log SELECT {new} + id % 10, sku FROM orders WHERE customer_id = 77",
+    ),
+    batch(
+        "UPDATE of 10 rows by a join",
+        "UPDATE acct a JOIN orders o ON o.product_id = a.id SET a.bal = a.bal + 1 WHERE o.customer_id = 77",
+    ),
+    batch(
         "Upsert of 10 rows from a query",
         "INSERT INTO acct (id, grp, bal) SELECT product_id, 0, total FROM orders WHERE customer_id = 77 \
          ON DUPLICATE KEY UPDATE bal = bal + 1",
