@@ -170,6 +170,12 @@ impl Diagnostics {
         }
     }
 
+    /// Counts the conditions that report a value which was converted or cut to fit.
+    pub fn adjustments(&self) -> usize {
+        const CODES: [u16; 10] = [1048, 1263, 1264, 1265, 1292, 1299, 1364, 1365, 1366, 1406];
+        self.own().filter(|it| CODES.contains(&it.code)).count()
+    }
+
     /// Returns the conditions as GET DIAGNOSTICS reads them.
     pub fn conditions(&self) -> Vec<SqlError> {
         let read = |one: &Condition| {

@@ -6,7 +6,7 @@ use shardline_model::{
     catalog::{Column, Table},
     details::{ROW_ID, ROW_ID_DEFAULT},
 };
-use shardline_programs::value::TypedValue;
+use shardline_programs::value::{DataType, TypedValue};
 use shardline_router::lexer::SqlMode;
 
 /// The parts of a column's definition as a CREATE TABLE in UTC needs them to store the same.
@@ -35,6 +35,14 @@ impl<H: Host> Run<'_, H> {
         if !is_exact(column, printed, mode)
             && let Some(exact) = self.host.exact_column(table, at).await?.default
         {
+            // MySQL keeps `DEFAULT (0x10)` as it is written, also for a numeric column.
+            let bare = exact.trim_matches(['(', ')']).as_bytes();
+            if !mode.is_mariadb()
+                && column.collation.is_none()
+                && let Some(number) = Value::of_bit_literal(bare, DataType::of(&column.column_type))
+            {
+                return Ok(Some(number.into()));
+            }
             return Ok(Some(parse(&in_context(column, exact), mode)));
         }
 

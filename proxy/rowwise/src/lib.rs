@@ -197,6 +197,8 @@ pub struct Outcome {
     pub counts: Option<(u64, u64)>,
     /// Whether it changed nothing and warned, as when IGNORE skips a duplicate key.
     pub is_skipped: bool,
+    /// Whether it warned only about values that it adjusted to their columns.
+    pub is_adjusted: bool,
 }
 
 /// One execution of a write.

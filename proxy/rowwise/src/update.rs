@@ -9,7 +9,10 @@ use crate::{
 };
 use shardline_error::SqlError;
 use shardline_model::details::RowEvent;
-use shardline_router::{write_plan::generated_values::are_read, write_statement::Sql};
+use shardline_router::{
+    write_plan::{batching::reads_shared_state, generated_values::are_read},
+    write_statement::Sql,
+};
 use std::collections::BTreeSet;
 
 impl<H: Host> Run<'_, H> {
@@ -25,9 +28,13 @@ impl<H: Host> Run<'_, H> {
         let mode = self.settings.mode;
         let mut used = info.used(true, RowEvent::Update);
         let generates = used.iter().any(|at| info.table.columns[*at].generated);
+        let fires_first = info.triggers(true, RowEvent::Update).next().is_some();
         for at in 0..assignments.len() {
-            let reads_generated = are_read(&info.table, &assignments[at].1.sql, mode);
-            if !(self.settings.calls_functions || generates || reads_generated) {
+            let sql = &assignments[at].1.sql;
+            let reads_generated = are_read(&info.table, sql, mode);
+            // A server evaluates the assignments before it fires a trigger.
+            let is_exposed = fires_first && reads_shared_state(sql, mode, self.catalog);
+            if !(self.settings.calls_functions || generates || reads_generated || is_exposed) {
                 continue;
             }
             // A later expression may use this column, and must not repeat its calls.
@@ -49,18 +56,25 @@ impl<H: Host> Run<'_, H> {
         for at in self.fire(info, (true, RowEvent::Update), old, &mut wanted).await? {
             assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
         }
+        let keys = self.unique_keys(info).into_iter().flatten().map(|part| part.0);
+        let may_be_duplicate = keys
+            .chain(info.locator.iter().copied())
+            .any(|at| info.table.columns[at].generated || assignments.iter().any(|it| it.0 == at));
+        let is_rejected = |it: &Outcome| it.is_skipped && !it.is_adjusted;
+        // MariaDB skips a duplicate key without a warning.
+        let may_be_skipped = |it: &Outcome| {
+            matches!(it.counts, Some((_, 0))) && (may_be_duplicate || is_rejected(it))
+        };
+
         self.host.savepoint()?;
         self.updating = vec![Some(info.table.id)];
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
         let (outcome, mut new) = match self.end_row(done).await? {
-            // MariaDB skips a duplicate key without a warning.
-            done if fires_if_skipped
-                && done.as_ref().is_none_or(|it| matches!(it.0.counts, Some((_, 0)))) =>
-            {
+            done if fires_if_skipped && done.as_ref().is_none_or(|it| may_be_skipped(&it.0)) => {
                 self.convert(info, &mut wanted, &used).await?;
                 (done.map(|it| it.0).unwrap_or_default(), wanted)
             }
-            Some((outcome, new)) if !(self.ignores && outcome.is_skipped) => (outcome, new),
+            Some((outcome, new)) if !(self.ignores && is_rejected(&outcome)) => (outcome, new),
             _ => return Ok(Outcome::default()),
         };
         if matches!(outcome.counts, Some((_, 0))) {

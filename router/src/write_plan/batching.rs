@@ -5,7 +5,8 @@
 
 use super::{TableChange, TriggerStep, positions};
 use crate::{
-    lexer::SqlMode,
+    function_names,
+    lexer::{SqlMode, TokenKind},
     parse::Pieces,
     planner::functions,
     write_statement::{Sql, WriteBody, WriteStatement, has_side_effects},
@@ -28,6 +29,8 @@ pub enum Ordering {
     NoPrimaryKey,
     /// An expression sets a variable or advances a sequence.
     SideEffects,
+    /// A value comes from a stored function, which may read what earlier rows' triggers wrote.
+    StoredFunction,
     /// A row's generated columns may be from another time zone.
     GeneratedValues,
     /// One row may take the key that another gives up.
@@ -54,6 +57,9 @@ pub(super) fn ordering(
     }
     if evaluates_in_order(statement, mode) {
         return Some(Ordering::SideEffects);
+    }
+    if values(statement).any(|sql| calls_stored_function(sql, mode, catalog)) {
+        return Some(Ordering::StoredFunction);
     }
 
     match change.event {
@@ -87,6 +93,29 @@ pub fn deletes_in_order(table: &Table, catalog: &Catalog) -> bool {
     restricting.contains(&table.id)
         || changed.contains(&table.id)
         || !restricting.is_disjoint(&changed)
+}
+
+/// Whether a trigger could change an expression's value: it reads a user variable or a table.
+pub fn reads_shared_state(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
+    let reads = |it: Pieces<'_>| {
+        (0..it.len()).any(|at| it.is(at, TokenKind::UserVariable) || it.is_word(at, "SELECT"))
+    };
+    Pieces::of(sql, mode).is_ok_and(reads) || calls_stored_function(sql, mode, catalog)
+}
+
+fn calls_stored_function(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
+    catalog.has_functions()
+        && function_names::calls(sql, mode).iter().any(|it| catalog.has_function_named(&it.1.name))
+}
+
+/// The expressions that give the rows their values.
+fn values(statement: &WriteStatement) -> Box<dyn Iterator<Item = &Sql> + '_> {
+    match &statement.body {
+        WriteBody::Insert(insert) => Box::new(insert.rows.iter().flatten()),
+        WriteBody::Change(change) => {
+            Box::new(change.targets.iter().flat_map(|it| &it.assignments).map(|it| &it.1))
+        }
+    }
 }
 
 fn evaluates_in_order(statement: &WriteStatement, mode: SqlMode) -> bool {

@@ -34,6 +34,7 @@ impl Display for Ordering {
             Self::Returning => "it has RETURNING",
             Self::NoPrimaryKey => "the table has no primary key",
             Self::SideEffects => "an expression has side effects",
+            Self::StoredFunction => "an expression calls a stored function",
             Self::GeneratedValues => "generated columns depend on the session",
             Self::AssignedKey => "it may change a unique key or the shard key",
             Self::Actions => "referential actions may affect other rows",

@@ -19,8 +19,8 @@ SELECT account, amount, kind, note FROM history ORDER BY id;
 -- The first row that fails gives the error, and nothing remains.
 #! error 1644
 UPDATE account SET balance = IF(id = 2, -1, IF(id = 5, 2000, 1));
-#! error 1406
-UPDATE account SET balance = IF(id = 5, -1, 1), note = IF(id = 2, 'long', 'ok');
+#! error 1264
+UPDATE account SET balance = IF(id = 5, -1, IF(id = 2, -1e12, 1));
 #! error 1062
 INSERT INTO account VALUES (7, 1, 1, ''), (3, 1, 1, ''), (8, 5000, 1, '');
 SELECT COUNT(*) FROM history;
@@ -74,3 +74,31 @@ SET auto_increment_increment = 3;
 INSERT INTO ticket VALUES (NULL, 6), (0, 7), (DEFAULT, 8);
 SET auto_increment_increment = 1;
 SELECT issued.n, ticket.n FROM issued JOIN ticket ON ticket.id = issued.ticket ORDER BY 1;
+
+-- A stored function sees what the triggers of earlier rows have written.
+CREATE TABLE seen (id INT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE seen_log (id INT AUTO_INCREMENT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE FUNCTION logged() RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM seen_log);
+CREATE TRIGGER seen_in AFTER INSERT ON seen FOR EACH ROW INSERT INTO seen_log (n) VALUES (NEW.id);
+CREATE TRIGGER seen_up AFTER UPDATE ON seen FOR EACH ROW INSERT INTO seen_log (n) VALUES (NEW.id);
+INSERT INTO seen VALUES (1, logged()), (2, logged()), (3, logged());
+SELECT * FROM seen ORDER BY id;
+UPDATE seen SET n = logged() ORDER BY id;
+SELECT * FROM seen ORDER BY id;
+
+-- Assignments are evaluated before a BEFORE trigger fires.
+CREATE TRIGGER seen_first BEFORE UPDATE ON seen FOR EACH ROW BEGIN SET @x = @x + 1; INSERT INTO seen_log (n) VALUES (OLD.id); END;
+SET @x = 100;
+UPDATE seen SET n = @x WHERE id = 1;
+UPDATE seen SET n = logged() + 10 WHERE id = 2;
+SELECT * FROM seen ORDER BY id;
+
+-- A row that an adjusted value leaves unchanged is not skipped, and its trigger sees the stored value.
+CREATE TABLE clipped (id INT PRIMARY KEY, n DECIMAL(6,2) UNSIGNED, name VARCHAR(9) CHARACTER SET latin1) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE clipped_log (id INT AUTO_INCREMENT PRIMARY KEY, n DECIMAL(6,2), name VARCHAR(9)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO clipped VALUES (1, 0, '?ukasz');
+CREATE TRIGGER clipped_up AFTER UPDATE ON clipped FOR EACH ROW INSERT INTO clipped_log (n, name) VALUES (NEW.n, NEW.name);
+UPDATE IGNORE clipped SET n = n - 5 WHERE id = 1;
+UPDATE IGNORE clipped SET name = 'Łukasz';
+INSERT IGNORE INTO clipped VALUES (1, 0, '') ON DUPLICATE KEY UPDATE n = -5;
+SELECT n, name FROM clipped_log ORDER BY id;

@@ -172,9 +172,11 @@ impl Host for SessionHost<'_> {
         let after = replace(&mut exec.values.last_insert_id, before);
         let mut outcome =
             Outcome { last_insert_id: (after != before).then_some(after), ..Outcome::default() };
-        self.response.warnings.append(&take(&mut exec.diagnostics));
+        let warnings = take(&mut exec.diagnostics);
+        self.response.warnings.append(&warnings);
         match response {
             Response::Ok(ok) => {
+                outcome.is_adjusted = warnings.adjustments() == usize::from(ok.warnings);
                 let words = ok.info.split(|byte| !byte.is_ascii_digit());
                 let mut numbers =
                     words.filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok());
