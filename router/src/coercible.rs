@@ -28,7 +28,7 @@ pub fn function(collation: &str) -> String {
 /// Returns the collations whose [`function`] a statement calls.
 pub fn collations_in(sql: &[u8], mode: SqlMode) -> BTreeSet<String> {
     let prefix = function("");
-    let may_call = sql.windows(prefix.len()).any(|it| it == prefix.as_bytes());
+    let may_call = memchr::memmem::find(sql, prefix.as_bytes()).is_some();
     let Some(Ok(tokens)) = may_call.then(|| Lexer::tokenize(sql, mode)) else {
         return BTreeSet::new();
     };

@@ -7,6 +7,7 @@ use crate::{
     status::{CATCH_UP_MAX, Status},
 };
 use shardline_binlog::Family;
+use shardline_lexer::contains_ignoring_case;
 use shardline_lexer::{Lexer, SqlMode, TokenKind, Tokens};
 use shardline_model::sql::quote_identifier;
 use std::ops::Range;
@@ -73,13 +74,9 @@ impl Variable {
     }
 }
 
-fn contains(sql: &[u8], word: &str) -> bool {
-    sql.windows(word.len()).any(|text| text.eq_ignore_ascii_case(word.as_bytes()))
-}
-
 /// Whether [`ClusterBinlog::substitute`] may change a statement.
 pub fn is_mentioned(sql: &[u8]) -> bool {
-    WORDS.iter().any(|word| contains(sql, word))
+    WORDS.iter().any(|word| contains_ignoring_case(sql, word))
 }
 
 /// Whether a statement is SHOW VARIABLES.
@@ -87,7 +84,7 @@ pub fn is_shown(sql: &[u8], mode: SqlMode) -> bool {
     let is_show = |tokens: Tokens<'_>| {
         tokens.is_keyword(0, "SHOW") && (1..3).any(|at| tokens.is_keyword(at, "VARIABLES"))
     };
-    contains(sql, "VARIABLES") && Lexer::tokenize(sql, mode).is_ok_and(is_show)
+    contains_ignoring_case(sql, "VARIABLES") && Lexer::tokenize(sql, mode).is_ok_and(is_show)
 }
 
 /// Something in a statement that has another value in the cluster than on a shard.
@@ -178,7 +175,9 @@ impl ClusterBinlog {
             Variable::named(std::str::from_utf8(row.first()?.as_ref()?).ok()?, &identity)
         };
         let status = match rows.iter().filter_map(|row| variable(row)).any(|it| it.needs_status()) {
-            true if contains(sql, "gtid") => Some(self.caught_up(CATCH_UP_MAX).await?),
+            true if contains_ignoring_case(sql, "gtid") => {
+                Some(self.caught_up(CATCH_UP_MAX).await?)
+            }
             true => self.status().await.ok(),
             false => None,
         };

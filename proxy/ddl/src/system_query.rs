@@ -1,5 +1,6 @@
 //! Finds the system tables to replace in a query, and its column spellings. No I/O.
 
+use shardline_lexer::contains_ignoring_case;
 use shardline_model::sql::quote_identifier;
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
@@ -88,8 +89,7 @@ const NAME_MAX: usize = 256;
 
 /// Whether the SQL mentions a schema with tables to replace, or that is the default database.
 pub fn is_mentioned(sql: &[u8], database: Option<&str>) -> bool {
-    let has =
-        |name: &str| sql.windows(name.len()).any(|text| text.eq_ignore_ascii_case(name.as_bytes()));
+    let has = |name: &str| contains_ignoring_case(sql, name);
     is_schema(database) || has(SCHEMA) || has(USERS_SCHEMA)
 }
 

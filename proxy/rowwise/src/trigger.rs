@@ -6,6 +6,7 @@ use shardline_model::{
     details::Trigger,
     sql::quote_identifier,
 };
+use shardline_router::lexer::contains_ignoring_case;
 use shardline_router::lexer::{SqlMode, TokenKind};
 
 /// A trigger as a procedure.
@@ -86,7 +87,6 @@ impl TriggerProgram {
 
     /// Whether it may call `UNIX_TIMESTAMP`.
     pub(crate) fn reads_unix_time(&self) -> bool {
-        const NAME: &[u8] = b"UNIX_TIMESTAMP";
-        self.text.windows(NAME.len()).any(|it| it.eq_ignore_ascii_case(NAME))
+        contains_ignoring_case(&self.text, "UNIX_TIMESTAMP")
     }
 }

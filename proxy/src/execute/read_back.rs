@@ -16,6 +16,7 @@ use shardline_backend::{
     },
 };
 use shardline_model::sql::{quote_identifier, quote_standard_string};
+use shardline_router::lexer::contains_ignoring_case;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     template::INSERT_ID_VARIABLE,
@@ -40,7 +41,7 @@ async fn number(
 /// Whether the shard SQL may call LAST_INSERT_ID(expr).
 pub(crate) fn sets_insert_id(sql: &[u8]) -> bool {
     let name = &SETS_INSERT_ID[..SETS_INSERT_ID.len() - 1];
-    sql.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name))
+    contains_ignoring_case(sql, name)
 }
 
 /// Returns LAST_INSERT_ID() of a connection.
@@ -68,7 +69,7 @@ impl Executor {
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), BackendError> {
-        let has = |word: &[u8]| sql.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word));
+        let has = |word: &[u8]| contains_ignoring_case(sql, word);
         // With no rows, LAST_INSERT_ID(expr) was not called. DO reports it in its OK packet.
         let has_rows = self.values.found_rows > 0;
         if has(COUNTS_FOUND_ROWS) {

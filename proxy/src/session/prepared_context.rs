@@ -2,6 +2,7 @@
 
 use crate::execute::Executor;
 use shardline_backend::state::{Names, SqlLiteral};
+use shardline_router::lexer::contains_ignoring_case;
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     mode_change::execution_mode,
@@ -61,7 +62,7 @@ impl PreparedContext {
         };
         let mentions = |name: &[u8]| {
             let mut texts = (0..tokens.len()).filter(may_name_variable).map(|at| tokens.text(at));
-            texts.any(|text| text.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name)))
+            texts.any(|text| contains_ignoring_case(text, name))
         };
         let uses_collation = mentions(b"collation_connection")
             || (tokens.is_keyword(0, "SET") && (mentions(b"names") || mentions(b"char")));

@@ -10,6 +10,7 @@ pub mod mode;
 pub mod multibyte;
 pub mod raw_string;
 mod scanner;
+mod search;
 pub mod statement_digest;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub mod token;
 pub use literal::{LiteralKind, LiteralSpan};
 pub use mode::{SqlMode, SqlModeError};
 pub use scanner::Scanner;
+pub use search::contains_ignoring_case;
 pub use token::{Comment, CommentKind, Span, Token, TokenKind, Tokens};
 
 /// Maximum statement length in bytes; `max_allowed_packet` is smaller.

@@ -6,6 +6,7 @@ use super::{
     body_assignments::{assigned_system_variables, is_evaluation_setting},
     trigger,
 };
+use crate::lexer::contains_ignoring_case;
 use crate::{
     bind::is_system_schema,
     call_dependencies,
@@ -302,8 +303,7 @@ impl SideEffects {
             .into_iter()
             .partition(|it| is_evaluation_setting(it));
         // The proxy must know whether each statement cascades. The name may also be in a hint.
-        let name = b"foreign_key_checks";
-        let sets_checks = tokens.sql.windows(name.len()).any(|it| it.eq_ignore_ascii_case(name));
+        let sets_checks = contains_ignoring_case(tokens.sql, "foreign_key_checks");
         Self {
             variables: variables.chain(settings.iter().map(|name| format!("@@{name}"))).collect(),
             writes: (from..tokens.len()).any(writes),

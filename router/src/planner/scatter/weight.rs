@@ -1,6 +1,7 @@
 //! How the merge compares values, and the hidden columns that the servers return for that:
 //! WEIGHT_STRING of the value and of its pad character.
 
+use crate::lexer::contains_ignoring_case;
 use crate::{bind::BoundStatement, plan::Refusal};
 use shardline_model::catalog::Column;
 
@@ -162,9 +163,8 @@ impl Weights {
 
 /// Whether an expression may use a column that is not sorted by its text form.
 fn is_of_bytes(column: &Column, expression: &[u8]) -> bool {
-    let name = column.name.as_bytes();
     matches!(column_comparison(column), Comparison::Bytes(_))
-        && expression.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name))
+        && contains_ignoring_case(expression, &column.name)
 }
 
 fn is_levelled(column: &Column) -> bool {
