@@ -65,6 +65,17 @@ impl Json {
         tree.value(bytes[0], bytes.slice(1..), 0)
     }
 
+    /// Whether it has a decimal, a temporal or an opaque value, for which JSON text has no type.
+    pub fn has_sql_types(&self) -> bool {
+        match self {
+            Self::Null | Self::Bool(_) | Self::String(_) => false,
+            Self::Int(_) | Self::UInt(_) | Self::Double(_) => false,
+            Self::Array(items) => items.iter().any(Self::has_sql_types),
+            Self::Object(members) => members.iter().any(|(_, value)| value.has_sql_types()),
+            _ => true,
+        }
+    }
+
     /// Whether the value keeps its types and content when printed as JSON text and parsed again.
     pub fn is_plain(&self) -> bool {
         match self {

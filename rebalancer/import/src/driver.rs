@@ -6,6 +6,7 @@ use crate::{
     error::{ImportError, Result},
     job::{self, JOBS, Job, OldServer, Recopied, Request, State},
     link::Link,
+    objects::JSON_TYPES,
     rehearsal,
     switch::{adopt_route, drop_triggers, settle},
     tables::cascading_keys,
@@ -13,6 +14,7 @@ use crate::{
     upkeep::Upkeep,
 };
 use shardline_base::BackoffConfig;
+use shardline_codec::other_family::TYPED_JSON;
 use shardline_meta_client::job::{JobSet, Resumable, RunningJob, Takeover, Unfinished};
 use shardline_meta_client::pause::Activity;
 use shardline_model::{
@@ -357,6 +359,8 @@ fn refuse_inexact_copy(job: &Job, catalog: &Catalog) -> Result<()> {
              pass --force to accept that",
             table.database, table.name, key.parent_database, key.parent_table
         )
+    } else if let Some(column) = job.left_out.iter().find(|it| it.kind == JSON_TYPES) {
+        format!("column {} has lost {TYPED_JSON}; pass --force to accept that", column.name)
     } else if checkpoint.has_stale_list {
         let stale = checkpoint.stale.iter().map(|(kind, name)| format!("{} {name}", kind.word()));
         let mut objects = Vec::from_iter(stale.take(NAMED_OBJECTS_MAX)).join(", ");

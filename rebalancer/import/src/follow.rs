@@ -69,6 +69,8 @@ pub(crate) struct Follower {
     mismatches: BTreeMap<Name, u32>,
     /// The tables and sequences that have changed since this was last cleared.
     pub(crate) changed: BTreeSet<Name>,
+    /// The JSON columns in which typed values were seen since the last verification began.
+    pub(crate) typed_json: BTreeSet<String>,
 }
 
 impl Link {
@@ -241,14 +243,19 @@ impl Link {
         at: &Position,
         tracker: &mut Tracker,
     ) -> Result<Option<Name>> {
-        let (checkpoint, mut rows) = (&tracker.job.checkpoint, Vec::with_capacity(changes.len()));
+        let mut rows = Vec::with_capacity(changes.len());
         for run in changes.chunk_by(|one, other| Arc::ptr_eq(&one.table, &other.table)) {
             let name = Name(run[0].table.database.to_string(), run[0].table.table.to_string());
-            if checkpoint.is_copied(&name, at) {
+            if tracker.job.checkpoint.is_copied(&name, at) {
                 continue;
             }
             let written = match self.shape_of(&name, tracker).await? {
                 Some(Some(shape)) => {
+                    if self.loses_json_types() {
+                        for image in run.iter().filter_map(|change| change.after.as_ref()) {
+                            self.find_logged_json_types(&shape, image, tracker).await?;
+                        }
+                    }
                     run.iter().map(|change| reader::to_literals(change, &shape)).collect()
                 }
                 Some(None) => {
@@ -260,7 +267,7 @@ impl Link {
             match written {
                 Some(written) => rows.extend::<Vec<_>>(written),
                 // The copy has a later definition, whose statement follows in the binlog.
-                None if checkpoint.overlaps_copy(&name, at) => {}
+                None if tracker.job.checkpoint.overlaps_copy(&name, at) => {}
                 None => return Ok(Some(name)),
             }
             batch.tables.insert(name.clone());

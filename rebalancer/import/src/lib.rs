@@ -9,6 +9,7 @@ pub mod job;
 mod sequences;
 mod server;
 mod tracker;
+mod typed_json;
 
 mod row_text;
 mod shape;

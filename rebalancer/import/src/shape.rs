@@ -35,6 +35,8 @@ pub(crate) struct Shape {
     pub(crate) zoned: Option<TableSchema>,
     /// Their positions in a binlog image.
     logged_at: Vec<usize>,
+    /// The name of each column of a binlog image, and whether it is generated.
+    pub(crate) image_columns: Vec<(String, bool)>,
     /// The primary key, or a unique key without NULLs.
     pub(crate) key: Vec<usize>,
     /// The key and the shard key. `REPLACE` finds an older row only if both are the same.
@@ -157,6 +159,7 @@ impl Shape {
             written,
             zoned,
             logged_at,
+            image_columns: table.columns.iter().map(|it| (it.name.clone(), it.generated)).collect(),
             key,
             identity,
             counter,

@@ -234,6 +234,7 @@ impl Link {
                 primary: &mut primary,
                 next_log: &mut next_log,
                 locks_out,
+                force,
                 triggers: &triggers,
                 recorded: &recorded,
             };
@@ -256,7 +257,7 @@ impl Link {
     async fn finish_held(
         &mut self,
         (route, since): (ImportRoute, Epoch),
-        Finish { primary, next_log, locks_out, triggers, recorded }: Finish<'_>,
+        Finish { primary, next_log, locks_out, force, triggers, recorded }: Finish<'_>,
         counters: &mut counters::Counters,
         tracker: &mut Tracker,
     ) -> Result<bool> {
@@ -292,6 +293,10 @@ impl Link {
         }
         if tracker.job.checkpoint.has_stale_list || tracker.job.checkpoint.is_suspect {
             return check_ready(tracker, true, &[]).map(|()| false);
+        }
+        if is_cutover {
+            // The changes since the first check may have left out more.
+            check_ready(tracker, force, &[])?;
         }
         let changed = self.follower.changed.clone();
         counters.carry(self, Some(&changed), tracker).await?;
@@ -336,6 +341,8 @@ struct Finish<'f> {
     next_log: &'f mut Log,
     /// Whether the origin becomes read-only.
     locks_out: bool,
+    /// Whether the operator accepts what is left out.
+    force: bool,
     /// The triggers that the target gets.
     triggers: &'f [Object],
     /// The [`recorded_triggers`] before those were read.

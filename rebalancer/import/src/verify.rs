@@ -7,7 +7,6 @@ mod databases;
 mod definitions;
 mod reference_systems;
 mod row_contents;
-mod typed_json;
 
 use crate::{
     Inconsistency,
@@ -110,9 +109,7 @@ impl Link {
             let wanted = names(self.origin.tables(&databases).await?);
             self.catch_up(tracker).await?;
             let present = names(self.target.tables(&databases).await?);
-            if self.target.side == shardline_model::import::Side::Cluster {
-                tracker.job.left_out.retain(|it| it.kind != JSON_TYPES);
-            }
+            self.follower.typed_json.clear();
             for name in wanted.union(&present) {
                 self.verify_and_recheck(name, repairs, &mut result, tracker)
                     .await
@@ -122,6 +119,8 @@ impl Link {
                 Box::pin(self.verify_database(database, repairs, &mut result, tracker)).await?;
             }
             if self.target.side == shardline_model::import::Side::Cluster {
+                let typed = &self.follower.typed_json;
+                tracker.job.left_out.retain(|it| it.kind != JSON_TYPES || typed.contains(&it.name));
                 Box::pin(self.replace_differing_programs(tracker)).await?;
                 self.leave_out_packages(tracker).await?;
                 Box::pin(self.verify_shards(repairs, &mut result, tracker)).await?;
@@ -382,7 +381,7 @@ impl Link {
 
         result.tables += 1;
         let shape = self.target.shape(name, None).await?;
-        Box::pin(self.leave_out_json_types(name, &shape.keyed(), tracker)).await?;
+        Box::pin(self.find_json_types(name, &shape.keyed(), tracker)).await?;
         let contents =
             RowContents::new(shape.keyed(), schema, self.origin.family(), self.target.family());
         let mut verifier = Verifier::new(shape.keyed(), contents.hash.clone());

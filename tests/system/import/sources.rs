@@ -13,7 +13,9 @@ use shardline_tests::{
         compare,
     },
     replica::run_tool,
-    server, sql, wait,
+    server, sql,
+    timing::HANG,
+    wait,
 };
 use std::{fs, process::Stdio, time::Duration};
 
@@ -296,7 +298,7 @@ async fn a_table_that_is_copied_back_to_mysql_keeps_what_mariadb_lacks() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
     let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
-    let (source, (_cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    let (source, (cluster, import)) = tokio::try_join!(source, cluster(1))?;
     let setup = [
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, j JSON)",
@@ -324,6 +326,23 @@ async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
     let refusal = import.ends_with(1, cutover).await?;
     ensure!(refusal.contains("shop.t.g is left out"), "{refusal}");
     source.run(&["ALTER TABLE shop.t DROP g"]).await?;
+
+    // The cutover waits for this transaction, which commits after the verification.
+    let mut client = cluster.connect().await?;
+    sql::run(&mut client, &["USE shop", "BEGIN", "INSERT INTO t VALUES (4, CAST(1.50 AS JSON))"])
+        .await?;
+    let commit = async {
+        wait::until("the verification has ended", HANG, || async {
+            let status = import.json("status 1").await?;
+            ensure!(status["left_out"].as_array().is_some_and(Vec::is_empty), "{status}");
+            Ok(())
+        })
+        .await?;
+        sql::run(&mut client, &["COMMIT"]).await
+    };
+    let (refusal, ()) = tokio::try_join!(import.ends_with(1, cutover), commit)?;
+    ensure!(refusal.contains("shop.t.j is left out"), "{refusal}");
+    source.run(&["DELETE FROM shop.t WHERE id = 4"]).await?;
     import.ends_with(0, cutover).await?;
     import.ends_with(0, "rollback 1 --yes").await?;
 
@@ -331,6 +350,32 @@ async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
     import.ends_with(1, cutover).await?;
     import.ends_with(0, &format!("{cutover} --force")).await?;
     import.ends_with(0, "rollback 1 --yes").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_of_mysql_reports_typed_json_values_without_a_verification() -> Result<()> {
+    let source = Source::start_of(server::mysql_programs()?, "shop", 500, Vec::new());
+    let (source, (_cluster, import)) = tokio::try_join!(source, cluster(1))?;
+    source
+        .run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, j JSON)"])
+        .await?;
+    import.ends_with(0, &format!("start {} --follow-only --yes", source.arguments("shop"))).await?;
+
+    for (statement, column) in [
+        ("INSERT INTO shop.t VALUES (1, JSON_ARRAY(DATE'2020-01-02'))", "shop.t.j"),
+        ("ALTER TABLE shop.t ADD added JSON DEFAULT (JSON_ARRAY(1.50))", "shop.t.added"),
+    ] {
+        source.run(&[statement]).await?;
+        wait::until("the column is reported", HANG, || async {
+            let status = import.json("status 1").await?;
+            ensure!(status["left_out"].to_string().contains(column), "{status}");
+            Ok(())
+        })
+        .await?;
+    }
+    let refusal = import.ends_with(1, "cutover 1 --old-server lost --yes").await?;
+    ensure!(refusal.contains("has lost the JSON_TYPE"), "{refusal}");
+    import.ends_with(0, "cutover 1 --old-server lost --yes --force").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -36,7 +36,9 @@ impl Link {
                  binlog_row_image=FULL"
             )));
         }
-        self.copy_anew(&[table], tracker).await
+        let tables = [table];
+        self.suspect_json_types(&tables, tracker).await?;
+        self.copy_anew(&tables, tracker).await
     }
 
     pub(super) async fn apply_effect(
@@ -97,10 +99,12 @@ impl Link {
                 if self.has_later_child(query, &names, at, tracker).await?
                     || !self.replay(query, &names, tracker).await?
                 {
+                    self.suspect_json_types(&names, tracker).await?;
                     return self.copy_anew(&names, tracker).await;
                 }
             }
             Effect::Replay(names) | Effect::Copy(names) => {
+                self.suspect_json_types(&names, tracker).await?;
                 return self.copy_anew(&names, tracker).await;
             }
             Effect::Database(name) => {
