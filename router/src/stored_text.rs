@@ -1,7 +1,7 @@
 //! Keeps the bytes of the strings in a view or stored program, when the proxy reads it from a server.
 
 use crate::lexer::{
-    Lexer, SqlMode, TokenKind, charset::is_ascii_safe, literal::unquote, raw_string::RawString,
+    Lexer, SqlMode, TokenKind, Tokens, charset::is_ascii_safe, literal::unquote, raw_string::RawString,
 };
 use data_encoding::HEXLOWER;
 use shardline_syntax::ddl::splice;
@@ -13,6 +13,7 @@ pub fn with_exact_strings(sql: &[u8], charset: &str, mode: SqlMode) -> Option<Ve
     let tokens = Lexer::tokenize(sql, mode).ok().filter(|_| is_ascii_safe(charset))?;
     let mut edits = RawString::edits(&tokens);
     if charset.starts_with("utf8") || charset == "binary" {
+        edits.extend(separator_edits(&tokens));
         for string in tokens.iter().filter(|it| it.kind == TokenKind::String) {
             let (range, value) = (string.span.range(), unquote(string.span.of(sql), mode));
             if str::from_utf8(&value).is_err()
@@ -24,6 +25,28 @@ pub fn with_exact_strings(sql: &[u8], charset: &str, mode: SqlMode) -> Option<Ve
         }
     }
     Some(splice(sql, edits))
+}
+
+/// Writes in hexadecimal each `GROUP_CONCAT` separator that is not UTF-8. A server prints its bytes.
+pub(crate) fn with_hexadecimal_separators(sql: Vec<u8>, mode: SqlMode) -> Vec<u8> {
+    match Lexer::tokenize(&sql, mode).map(|tokens| separator_edits(&tokens)) {
+        Ok(edits) => splice(&sql, edits),
+        Err(_) => sql,
+    }
+}
+
+/// A separator takes no introducer.
+fn separator_edits(tokens: &Tokens<'_>) -> Vec<(Range<usize>, Vec<u8>)> {
+    let is_raw = |at: &usize| {
+        tokens[*at].kind == TokenKind::String
+            && tokens.is_keyword(at - 1, "SEPARATOR")
+            && str::from_utf8(tokens.text(*at)).is_err()
+    };
+    let edit = |at: usize| {
+        let digits = HEXLOWER.encode(&unquote(tokens.text(at), tokens.mode));
+        (tokens[at].span.range(), format!(" x'{digits}'").into_bytes())
+    };
+    (1..tokens.len()).filter(is_raw).map(edit).collect()
 }
 
 /// The non-ASCII strings that have no introducer, and could have one.

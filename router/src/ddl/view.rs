@@ -2,6 +2,7 @@
 
 use super::{check_count, end};
 use crate::{
+    stored_text::with_hexadecimal_separators,
     cursor::Cursor,
     lexer::TokenKind,
     parse::Pieces,
@@ -56,7 +57,8 @@ pub(super) fn recognise(
     let pieces = Pieces::from_tokens(at.tokens);
     let first = pieces.iter().position(|piece| piece.span.start == start).unwrap_or_default();
     let splicer = Splicer { pieces: &pieces, edits: Vec::new().into(), params: None };
-    let body = String::from_utf8(splicer.text(first..pieces.len())).map_err(|_| {
+    let body = with_hexadecimal_separators(splicer.text(first..pieces.len()), at.tokens.mode);
+    let body = String::from_utf8(body).map_err(|_| {
         Refusal::not_supported("the view definition is not UTF-8", "SET NAMES utf8mb4 first")
     })?;
     Ok(Some(DdlKind::CreateView { view, there, algorithm, body }))

@@ -128,7 +128,7 @@ mod slow {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_restored_view_keeps_a_separator_with_a_backslash() -> Result<()> {
+    async fn restored_views_keep_their_separators() -> Result<()> {
         let cluster = UpCluster::start(&TWO_SHARDS, None).await?;
         let mut client = cluster.connect().await?;
         let setup = [
@@ -136,12 +136,16 @@ mod slow {
             "CREATE TABLE d.t (id INT PRIMARY KEY, a CHAR(1)) SHARD BY HASH (id)",
             "INSERT INTO d.t VALUES (1, 'a'), (2, 'b')",
             r"CREATE VIEW d.v AS SELECT GROUP_CONCAT(a ORDER BY id SEPARATOR '·\\') g FROM d.t",
+            "CREATE VIEW d.b AS SELECT GROUP_CONCAT(BINARY a ORDER BY id SEPARATOR 'é') g FROM d.t",
+            "CREATE VIEW d.x AS SELECT GROUP_CONCAT(BINARY a ORDER BY id SEPARATOR x'FF') g FROM d.t",
         ];
         sql::run(&mut client, &setup).await?;
 
         json(&cluster, &["restore", "start", &backup(&cluster).await?, "--overwrite", "--yes"])
             .await?;
         assert_eq!(sql::value(&mut client, "SELECT * FROM d.v").await?, r"a·\b");
+        assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.b").await?, "61C3A962");
+        assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.x").await?, "61FF62");
         Ok(())
     }
 
