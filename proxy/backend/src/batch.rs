@@ -1,6 +1,7 @@
 //! Statement batches: session state changes, the proxy's own statements and a final statement, sent
 //! as one multi-statement query. That is one round trip, and the server stops at the first error, so
-//! the final statement runs only after all the others have succeeded.
+//! the final statement runs only after all the others have succeeded. Only a savepoint may be
+//! unsupported: a later rollback to it then fails, because the server has dropped any of that name.
 
 use crate::{
     BackendError, TextLimits, TextResult,
@@ -15,16 +16,28 @@ use shardline_wire::{Status, command::Command};
 /// Maximum size of a client's statement in a batch, in bytes. A longer one gains little, and must
 /// not be pushed over `max_allowed_packet`.
 const CLIENT_SQL_BYTES_MAX: usize = 64 * 1024;
+/// The error of `SAVEPOINT` once a transaction has used an engine without savepoints, such as Aria.
+pub const ER_CHECK_NOT_IMPLEMENTED: u16 = 1178;
 
 /// Statements that have not been sent yet.
 #[derive(Debug, Default)]
 pub struct StatementBatch {
     sql: Vec<u8>,
     count: usize,
+    savepoints: Vec<SavepointPlace>,
+}
+
+/// Where a batch has a `SAVEPOINT` statement.
+#[derive(Clone, Copy, Debug)]
+struct SavepointPlace {
+    /// The number of statements before it.
+    index: usize,
+    /// The end of its text.
+    end: usize,
 }
 
 /// A batch whose responses have not been read yet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 #[must_use]
 pub struct SentBatch {
     /// COM_SET_OPTION precedes it.
@@ -32,6 +45,8 @@ pub struct SentBatch {
     /// The sequence id of its first response packet.
     sequence: u8,
     count: usize,
+    /// The statements, if a savepoint is among them.
+    kept: Option<Box<StatementBatch>>,
 }
 
 impl StatementBatch {
@@ -42,6 +57,27 @@ impl StatementBatch {
         }
         self.sql.extend_from_slice(sql);
         self.count += 1;
+    }
+
+    /// Like [`Self::push`], but if `sql` sets a savepoint that the server does not support, the
+    /// statements after it still run.
+    pub fn push_preamble(&mut self, sql: &[u8]) {
+        self.push(sql);
+        if sql.starts_with(b"SAVEPOINT ") {
+            self.savepoints.push(SavepointPlace { index: self.count - 1, end: self.sql.len() });
+        }
+    }
+
+    /// Returns the statements after the one at `index`, if that is a savepoint and some follow.
+    fn after_savepoint(&self, index: usize) -> Option<Self> {
+        let at = self.savepoints.iter().position(|it| it.index == index)?;
+        let (start, skipped) = (self.savepoints[at].end + 1, index + 1);
+        let shift = |it: &SavepointPlace| SavepointPlace { index: it.index - skipped, end: it.end - start };
+        Some(Self {
+            sql: self.sql.get(start..)?.to_vec(),
+            count: self.count - skipped,
+            savepoints: self.savepoints[at + 1..].iter().map(shift).collect(),
+        })
     }
 
     /// The size of its text, in bytes.
@@ -91,7 +127,9 @@ impl BackendConnection {
         self.response_begins().queue_with(|out| Command::Query(&batch.sql).encode(out));
         let sequence = self.wire().sequence();
         self.flush().await?;
-        Ok(SentBatch { enables_several, sequence, count: batch.count })
+        let count = batch.count;
+        let kept = (!batch.savepoints.is_empty()).then(|| Box::new(batch));
+        Ok(SentBatch { enables_several, sequence, count, kept })
     }
 
     /// Reads the OK packets of all statements but the last `unread`, whose responses come next.
@@ -105,10 +143,19 @@ impl BackendConnection {
             self.told.several = true;
         }
         self.wire().set_sequence(sent.sequence);
-        for _ in unread..sent.count {
+        for index in 0..sent.count.saturating_sub(unread) {
             match self.read_one_result(&mut RemainingLimits::new(TextLimits::default())).await {
                 Ok((_, ok)) => self.response_ended(ok.status.difference(Status::MORE_RESULTS)),
                 Err(BackendError::Server { name, error }) => {
+                    if error.code == ER_CHECK_NOT_IMPLEMENTED
+                        && let Some(rest) = sent.kept.and_then(|it| it.after_savepoint(index))
+                    {
+                        return Box::pin(async {
+                            let sent = self.send_batch(rest).await?;
+                            self.read_batch(sent, unread).await
+                        })
+                        .await;
+                    }
                     self.poison();
                     return Err(BackendError::Restore { name, error });
                 }
@@ -167,5 +214,26 @@ impl BackendConnection {
         self.restore_in(&mut batch, wanted)?;
         self.send_after(batch, sql).await?;
         self.read_rows(limits).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_continues_only_after_a_savepoint_of_its_preamble() {
+        let mut batch = StatementBatch::default();
+        for sql in ["BEGIN", "SAVEPOINT a", "SAVEPOINT b"] {
+            batch.push_preamble(sql.as_bytes());
+        }
+        assert!(batch.after_savepoint(2).is_none());
+        batch.push(b"SAVEPOINT c");
+        assert!(batch.after_savepoint(0).is_none());
+
+        let rest = batch.after_savepoint(1).unwrap();
+        assert_eq!((&rest.sql[..], rest.count), (&b"SAVEPOINT b;SAVEPOINT c"[..], 2));
+        assert_eq!(rest.after_savepoint(0).unwrap().sql, b"SAVEPOINT c");
+        assert!(rest.after_savepoint(1).is_none());
     }
 }

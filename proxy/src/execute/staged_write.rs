@@ -162,7 +162,7 @@ impl Executor {
             }
         }
         if applied.is_err() {
-            self.undo_steps(&applying.steps).await;
+            self.undo_steps(&applying.steps).await?;
         }
         applied
     }

@@ -11,7 +11,7 @@ use super::{
     transaction::{
         Access, Chain, Verb,
         branches::{QueuedPreamble, WatchFailure},
-        rollback_to_sql, savepoint_sql,
+        savepoint_sql,
     },
 };
 use crate::{
@@ -166,7 +166,7 @@ impl Executor {
         };
         let rest = rest.await;
         if rest.is_err() {
-            self.undo_steps(&steps).await;
+            self.undo_steps(&steps).await?;
         }
         Ok((done, rest?))
     }
@@ -252,21 +252,16 @@ impl Executor {
     }
 
     /// Rolls back the completed steps of a failed statement inside the client's transaction.
-    pub(crate) async fn undo_steps(&mut self, steps: &WriteSteps) {
+    pub(crate) async fn undo_steps(&mut self, steps: &WriteSteps) -> Result<(), Failure> {
         for shard in steps.saved() {
             if !self.transaction.is_branch(shard) {
                 continue;
             }
-            let Ok(mut connection) = self.connection(shard).await else { continue };
-            match connection.query_ok(&rollback_to_sql(SAVEPOINT)).await {
-                Ok(_) => self.hold_or_release(connection),
-                Err(error) => {
-                    connection.poison();
-                    // Losing the connection rolls back the whole transaction.
-                    let _ = self.lost(shard, Access::WRITE, error).await;
-                }
-            }
+            let Ok(connection) = self.connection(shard).await else { continue };
+            let connection = self.roll_back_part(connection, SAVEPOINT).await?;
+            self.hold_or_release(connection);
         }
+        Ok(())
     }
 
     /// Runs the parts and returns their responses in shard order. If one fails, the others are
@@ -399,16 +394,19 @@ impl Executor {
         });
         let failed = answered.iter().any(|part| part.answer.is_err());
         let (mut done, mut outcome) = (Vec::with_capacity(answered.len()), Ok(()));
+        let mut is_rolled_back = false;
         for AnsweredPart { sql, mut connection, answer } in answered {
-            let shard = connection.shard();
+            if is_rolled_back {
+                // Closing it rolls back this branch too.
+                connection.poison();
+                continue;
+            }
+            let (shard, had_begun) = (connection.shard(), self.transaction.has_begun());
             let left = match answer {
                 Ok(_) if failed && undone(shard) != RollbackMethod::Rollback => {
-                    match connection.query_ok(&rollback_to_sql(SAVEPOINT)).await {
-                        Ok(_) => self.leave(connection, Access::READ, false).await,
-                        Err(error) => {
-                            connection.poison();
-                            Err(self.lost(shard, Access::WRITE, error).await)
-                        }
+                    match self.roll_back_part(connection, SAVEPOINT).await {
+                        Ok(connection) => self.leave(connection, Access::READ, false).await,
+                        Err(lost) => Err(lost),
                     }
                 }
                 Ok(ok) => {
@@ -429,7 +427,9 @@ impl Executor {
                     Err(self.lost(shard, Access::WRITE, lost).await)
                 }
             };
-            outcome = outcome.and(left);
+            // The client must get the error that has ended its transaction.
+            is_rolled_back = left.is_err() && had_begun && !self.transaction.has_begun();
+            outcome = if is_rolled_back { left } else { outcome.and(left) };
         }
         outcome.map(|()| done)
     }

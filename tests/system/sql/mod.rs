@@ -7,5 +7,6 @@ mod limits;
 mod load_data;
 mod locks_and_ids;
 mod procedures;
+mod savepoints;
 mod staged_writes;
 mod temporary;

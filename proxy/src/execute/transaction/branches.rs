@@ -14,7 +14,7 @@ use crate::{
 };
 use shardline_backend::{
     BackendConnection, BackendError, Cancellation, ConnRequest, OverflowPermit, PooledConnection,
-    QueuePriority, SentBatch, StatementBatch,
+    ER_CHECK_NOT_IMPLEMENTED, QueuePriority, SentBatch, StatementBatch,
 };
 use shardline_model::{id::ShardId, time_zone_log};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
@@ -63,7 +63,7 @@ impl Branches {
 }
 
 /// The number of responses that precede the statement's own.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct QueuedPreamble {
     preamble: usize,
     /// Set if the preamble and the statement are one batch.
@@ -261,7 +261,7 @@ impl Executor {
         let mut batch = StatementBatch::default();
         connection.restore_in(&mut batch, &self.state)?;
         let preamble = self.preamble_for(connection, access);
-        preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push(sql));
+        preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push_preamble(sql));
         batch.push(sql);
         Ok(QueuedPreamble { preamble: 0, batch: Some(connection.send_batch(batch).await?) })
     }
@@ -301,7 +301,9 @@ impl Executor {
         }
         connection.finish_restore().await?;
         for _ in 0..entry.preamble {
-            if let Err(error) = read_ok(connection).await? {
+            if let Err(error) = read_ok(connection).await?
+                && error.number != ER_CHECK_NOT_IMPLEMENTED
+            {
                 // The statement is already pipelined; closing the connection rolls it back.
                 connection.poison();
                 return Err(BackendFailure::Told(error));
@@ -328,8 +330,7 @@ impl Executor {
                 Some(finish) => {
                     // A failure closes the connection, which rolls back too.
                     let _ = Box::pin(self.finish(finish)).await;
-                    let reason = "the server rejected the session's settings or a savepoint, \
-                                  as it does once a transaction has used an Aria table";
+                    let reason = "the server rejected the session's settings or a savepoint";
                     Err(SqlError::transaction_lost(&name, reason).into())
                 }
                 None => Ok(()),
@@ -407,12 +408,12 @@ impl Executor {
             for unsent in self.transaction.preamble(shard) {
                 statements.push(&unsent);
             }
-            statements.push(sql);
-            match connection.run_batch(statements).await {
-                Ok(()) => {
-                    self.transaction.open.iter_mut().for_each(|it| it.mark_savepoints_sent(shard));
-                    self.branches.put(connection);
-                }
+            if let Err(error) = connection.run_batch(statements).await {
+                return Err(self.lost(shard, Access::READ, BackendFailure::Lost(error.to_string())).await);
+            }
+            self.transaction.open.iter_mut().for_each(|it| it.mark_savepoints_sent(shard));
+            match connection.query_ok(sql).await {
+                Ok(_) => self.branches.put(connection),
                 Err(BackendError::Server { error, .. }) => {
                     self.branches.put(connection);
                     return Err(server_error(&error).into());

@@ -3,9 +3,12 @@
 
 use super::{Access, Transaction, rollback_to_sql};
 use crate::{
-    error::{SqlError, failure::Failure},
+    error::{SqlError, failure::{BackendFailure, Failure}},
     execute::Executor,
 };
+use shardline_backend::{BackendError, PooledConnection};
+
+const ER_SP_DOES_NOT_EXIST: u16 = 1305;
 
 impl Transaction {
     /// Whether a transaction exists, even one that no statement has used yet.
@@ -40,16 +43,35 @@ impl Executor {
         self.written.keep(self.transaction.writers());
         for shard in self.transaction.branches().into_iter().filter(|it| !point.unsent.contains(it))
         {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
-            if let Err(error) = connection.query_ok(&rollback_to_sql(&point.name)).await {
-                // Part of the statement would remain, so the whole transaction must go.
-                connection.poison();
-                drop(connection);
-                let lost = crate::error::failure::BackendFailure::Lost(error.to_string());
-                return Err(self.lost(shard, Access::WRITE, lost).await);
-            }
+            let Some(connection) = self.branches.take(shard) else { continue };
+            let connection = self.roll_back_part(connection, &point.name).await?;
             self.branches.put(connection);
         }
         Ok(())
+    }
+
+    /// Rolls back a failed statement's part on one shard. If that fails, part of the statement would
+    /// remain, so the whole transaction is rolled back.
+    pub(in crate::execute) async fn roll_back_part(
+        &mut self,
+        mut connection: PooledConnection,
+        savepoint: &str,
+    ) -> Result<PooledConnection, Failure> {
+        let Err(error) = connection.query_ok(&rollback_to_sql(savepoint)).await else {
+            return Ok(connection);
+        };
+        let shard = connection.shard();
+        connection.poison();
+        drop(connection);
+
+        let reason = match error {
+            BackendError::Server { error, .. } if error.code == ER_SP_DOES_NOT_EXIST => {
+                "a statement failed, and its part there cannot be rolled back alone, because the \
+                 transaction has used a table without savepoints, such as an Aria table"
+                    .to_owned()
+            }
+            error => error.to_string(),
+        };
+        Err(self.lost(shard, Access::WRITE, BackendFailure::Lost(reason)).await)
     }
 }

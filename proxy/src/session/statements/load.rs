@@ -121,7 +121,7 @@ impl Session {
         } else if own {
             loaded = self.exec.end_statement(loaded).await;
         } else if loaded.is_err() {
-            self.exec.undo_steps(&loading.steps).await;
+            loaded = self.exec.undo_steps(&loading.steps).await.and(loaded);
         }
         // The client sends the whole file even if the statement failed, so drain it.
         while !loading.ended {
