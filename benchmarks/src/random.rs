@@ -1,20 +1,22 @@
 //! Deterministic pseudo-random numbers.
 
-/// A small generator (xorshift).
-pub(crate) struct Random(u64);
+use rand_xoshiro::{
+    SplitMix64,
+    rand_core::{Rng, SeedableRng},
+};
+
+/// A seeded generator.
+pub(crate) struct Random(SplitMix64);
 
 impl Random {
-    /// Creates a generator. `seed` must not be 0.
+    /// Creates a generator.
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     /// Returns a number in `0..end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % end
+        self.0.next_u64() % end
     }
 
     /// Appends `groups` groups of 11 digits, as in sysbench's string columns.

@@ -1,5 +1,9 @@
-//! A small random number generator (splitmix64): a seed repeats a run on any machine.
+//! Random choices for tests: a seed repeats a run on any machine.
 
+use rand_xoshiro::{
+    SplitMix64,
+    rand_core::{Rng, SeedableRng},
+};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Reads a number from an environment variable, with `otherwise` as the default.
@@ -17,14 +21,12 @@ pub fn seed(variable: &str) -> u64 {
 
 /// A seeded random number generator.
 #[derive(Clone, Debug)]
-pub struct Random {
-    state: u64,
-}
+pub struct Random(SplitMix64);
 
 impl Random {
     /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
-        Self { state: seed }
+        Self(SplitMix64::seed_from_u64(seed))
     }
 
     /// Creates an independent generator for one part of a run.
@@ -36,11 +38,7 @@ impl Random {
 
     /// Returns the next number.
     pub fn any(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number in `0..count`.

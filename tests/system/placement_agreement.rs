@@ -532,7 +532,7 @@ async fn check_half(mut connection: Conn, remainder: usize) -> Result<()> {
     for (index, columns) in CASES.iter().enumerate().filter(|(index, _)| index % 2 == remainder) {
         let table = format!("t{index}");
         let seed = 0x5EED_0000_0000_0001 + index as u64;
-        let mut random = Random(seed);
+        let mut random = Random(shardline_tests::random::Random::new(seed));
         let context = || format!("columns {columns:?}, seed {seed:#x}");
         let case = create(&mut connection, &table, columns).await?;
         let keys = load(&mut connection, &table, &case, &mut random).await.with_context(context)?;

@@ -1,6 +1,10 @@
 //! Bounded exponential backoff. Jitter keeps clients that lost the same server from all retrying at
 //! the same time.
 
+use rand_xoshiro::{
+    SplitMix64,
+    rand_core::{Rng, SeedableRng},
+};
 use std::{
     hash::{BuildHasher, RandomState},
     time::Duration,
@@ -27,13 +31,13 @@ impl BackoffConfig {
 pub struct Backoff {
     config: BackoffConfig,
     attempt: u32,
-    random: u64,
+    random: SplitMix64,
 }
 
 impl Backoff {
     /// Creates a deterministic sequence, for tests and simulations.
     pub fn seeded(config: BackoffConfig, seed: u64) -> Self {
-        Self { config, attempt: 0, random: seed }
+        Self { config, attempt: 0, random: SplitMix64::seed_from_u64(seed) }
     }
 
     /// Returns the next delay.
@@ -42,21 +46,12 @@ impl Backoff {
         self.attempt = self.attempt.saturating_add(1);
         let base_us = doubled.min(self.config.longest_ms.max(1)).saturating_mul(1_000);
         let half_us = base_us / 2;
-        Duration::from_micros(half_us + self.next_random() % (base_us - half_us + 1))
+        Duration::from_micros(half_us + self.random.next_u64() % (base_us - half_us + 1))
     }
 
     /// Returns to the first delay. Call it after a success.
     pub fn reset(&mut self) {
         self.attempt = 0;
-    }
-
-    /// SplitMix64 (Steele, Lea and Flood, 2014), which is random enough for jitter.
-    fn next_random(&mut self) -> u64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        mixed ^ (mixed >> 31)
     }
 }
 

@@ -1,6 +1,10 @@
 //! Keeps a uniform per-minute reservoir sample of each thread's transactions, with the shard keys
 //! that they accessed. The samples are used to evaluate a planned placement.
 
+use rand_xoshiro::{
+    SplitMix64,
+    rand_core::{Rng, SeedableRng},
+};
 use shardline_model::sample::{SAMPLED_STATEMENTS_MAX, SampledStatement, SampledTransaction};
 use std::collections::VecDeque;
 
@@ -49,13 +53,13 @@ pub(super) struct KeySamples {
     kept_max: usize,
     now: SampledMinute,
     past: VecDeque<SampledMinute>,
-    random: u64,
+    random: SplitMix64,
 }
 
 impl Default for KeySamples {
     fn default() -> Self {
         let (now, past) = (SampledMinute::default(), VecDeque::new());
-        Self { kept_max: KEPT_MAX, now, past, random: 0x9E37_79B9_7F4A_7C15 }
+        Self { kept_max: KEPT_MAX, now, past, random: SplitMix64::seed_from_u64(0) }
     }
 }
 
@@ -67,10 +71,7 @@ impl KeySamples {
 
     /// Returns a pseudorandom number below `end`.
     fn below(&mut self, end: u64) -> u64 {
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 7;
-        self.random ^= self.random << 17;
-        ((u128::from(self.random) * u128::from(end)) >> 64) as u64
+        ((u128::from(self.random.next_u64()) * u128::from(end)) >> 64) as u64
     }
 
     /// Decides whether to sample a new transaction; all in a minute are equally likely.

@@ -2,8 +2,8 @@
 //! with a W3C trace context comment: `/*traceparent='00-TRACE-SPAN-01'*/`.
 
 use crate::slow::ShardTime;
-use parking_lot::Mutex;
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use crossbeam::queue::SegQueue;
+use std::{sync::Arc, time::Duration};
 
 /// Maximum number of buffered statements; further ones are dropped.
 const WAITING_MAX: usize = 4_096;
@@ -73,19 +73,18 @@ pub struct TracedStatement {
 /// The buffer of traced statements awaiting export.
 #[derive(Debug, Default)]
 pub(super) struct Traces {
-    waiting: Mutex<VecDeque<TracedStatement>>,
+    waiting: SegQueue<TracedStatement>,
 }
 
 impl Traces {
     pub(super) fn push(&self, statement: TracedStatement) {
-        let mut waiting = self.waiting.lock();
-        if waiting.len() < WAITING_MAX {
-            waiting.push_back(statement);
+        if self.waiting.len() < WAITING_MAX {
+            self.waiting.push(statement);
         }
     }
 
     pub(super) fn take(&self) -> Vec<TracedStatement> {
-        std::mem::take(&mut *self.waiting.lock()).into()
+        std::iter::from_fn(|| self.waiting.pop()).take(WAITING_MAX).collect()
     }
 }
 

@@ -1,18 +1,14 @@
-//! A seeded random number generator (SplitMix64).
+//! Random 64-bit numbers from a seed.
 
-pub(crate) struct Random(u64);
+pub(crate) struct Random(shardline_tests::random::Random);
 
 impl Random {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(shardline_tests::random::Random::new(seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut word = self.0;
-        word = (word ^ word >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        word = (word ^ word >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        word ^ word >> 31
+        self.0.any()
     }
 
     /// Returns a number in `0..limit`.

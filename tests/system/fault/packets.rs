@@ -4,7 +4,7 @@
 use crate::fault::cluster_with_tables;
 use anyhow::{Context, Result, ensure};
 use shardline_base::Shutdown;
-use shardline_tests::{Cluster, ClusterConfig, random::number, sql, timing};
+use shardline_tests::{Cluster, ClusterConfig, random::Random, random::number, sql, timing};
 use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{
@@ -34,22 +34,6 @@ const WRONG_LENGTHS: usize = 150;
 /// Maximum latency for the well-behaved client.
 const SLOWEST: Duration = Duration::from_secs(5);
 const SEED: u64 = 0x5eed_0001;
-
-/// A deterministic generator (xorshift64*), so that every run sends the same packets.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        (self.next() % limit.max(1) as u64) as usize
-    }
-}
 
 /// Builds a handshake response: user `root`, no password, protocol 4.1.
 fn handshake() -> Vec<u8> {
@@ -119,9 +103,9 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
         let at = random.below(bytes.len());
         match random.below(9) {
             0 => bytes[at] ^= 1 << random.below(8),
-            1 => bytes[at] = random.next() as u8,
+            1 => bytes[at] = random.any() as u8,
             2 => bytes.truncate(at.max(4)),
-            3 => bytes.insert(at, random.next() as u8),
+            3 => bytes.insert(at, random.any() as u8),
             4 => {
                 let from = random.below(bytes.len());
                 let part = bytes[from..(from + 1 + random.below(16)).min(bytes.len())].to_vec();
@@ -140,7 +124,7 @@ fn mutate(bytes: &mut Vec<u8>, random: &mut Random) {
             }
             _ => {
                 let end = (at + 1 + random.below(8)).min(bytes.len());
-                bytes[at..end].fill(random.next() as u8);
+                bytes[at..end].fill(random.any() as u8);
             }
         }
         if bytes.len() < 4 {
@@ -287,7 +271,7 @@ async fn a_million_mutated_packets() -> Result<()> {
         .map(|worker| {
             let (sent, answered, seeds) = (sent.clone(), answered.clone(), seeds.clone());
             tokio::spawn(async move {
-                let mut random = Random(SEED.wrapping_mul(worker * 2 + 1));
+                let mut random = Random::new(SEED.wrapping_mul(worker * 2 + 1));
                 while sent.load(Ordering::Relaxed) < packets {
                     let count = assault(address, &mut random, &seeds).await;
                     sent.fetch_add(count.sent, Ordering::Relaxed);

@@ -5,15 +5,12 @@ use shardline_model::{
     predicate,
 };
 
-/// A small deterministic generator (xorshift64*).
-pub(super) struct Random(pub(super) u64);
+/// A seeded generator of key values.
+pub(super) struct Random(pub(super) shardline_tests::random::Random);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_F491_4F6C_DD1D)
+        self.0.any()
     }
 
     fn below(&mut self, limit: u64) -> u64 {
