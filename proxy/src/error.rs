@@ -2,4 +2,4 @@
 
 pub(crate) mod failure;
 
-pub use shardline_error::{RetryClass, SqlError, number};
+pub use shardline_error::{RetryClass, SqlError};

@@ -31,7 +31,7 @@ use crate::{
 use idle::IdleTimer;
 use prepared::Statements;
 use shardline_accounts::login::{LoginAttempt, SessionSlot};
-use shardline_model::id::Incarnation;
+use shardline_model::{er, id::Incarnation};
 use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, plan::TableName, router::Scratch};
 use shardline_stats::{SlowDetails, StatementEnd};
 use shardline_wire::{
@@ -247,7 +247,7 @@ impl Session {
             Ok(()) | Err(Failure::Client(ClientLost::Quit)) => None,
             Err(Failure::Sql(error)) => Some(error.number),
             Err(Failure::Forwarded) => self.exec.diagnostics.last_error(),
-            Err(Failure::Client(_)) => Some(crate::error::number::QUERY_INTERRUPTED),
+            Err(Failure::Client(_)) => Some(er::QUERY_INTERRUPTED),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::{
 };
 use shardline_binlog::position::Position;
 use shardline_codec::generated::{UTC, set_time_zone};
-use shardline_model::time_zone_log;
+use shardline_model::{er, time_zone_log};
 use shardline_mysql::{account::Endpoint, connection::text};
 use shardline_replicate::apply::Sink;
 use std::time::{Duration, Instant};
@@ -33,7 +33,6 @@ const BATCHING_DELAY: Duration = Duration::from_millis(100);
 /// Bytes reserved in a packet in addition to the statement.
 const STATEMENT_ROOM: usize = 1_024;
 
-const DUPLICATE: u16 = 1062;
 /// How long a row waits for a conflicting row outside the move to go away.
 const COLLISION_MAX: Duration = Duration::from_secs(15);
 const COLLISION_PAUSE: Duration = Duration::from_millis(100);
@@ -200,7 +199,7 @@ impl ApplyWorker {
                 Ok(None) => return turn.done(session).await,
                 Ok(Some(guard)) => guard,
                 Err(MoveError::Refused { error, .. })
-                    if error.code == DUPLICATE && method == Method::Insert =>
+                    if error.code == er::DUP_ENTRY && method == Method::Insert =>
                 {
                     session.one("rolling back", "ROLLBACK").await?;
                     method = Method::CheckAndReplace;

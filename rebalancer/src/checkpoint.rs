@@ -10,6 +10,7 @@ use crate::{
     state,
 };
 use shardline_binlog::{literal, position::Position};
+use shardline_model::er;
 
 /// Creates the table. `needs_repair` is set from a failover until a verification has passed.
 pub(crate) const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.move_checkpoint (\
@@ -18,12 +19,11 @@ pub(crate) const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.move_check
     needs_repair TINYINT UNSIGNED NOT NULL) ENGINE=InnoDB";
 
 const WHAT: &str = "saving the move's GTID checkpoint";
-const UNKNOWN_DATABASE: u16 = 1049;
 
 /// Creates the table, which is missing if an earlier release prepared the move.
 pub(crate) async fn create_table(session: &mut Session) -> Result<(), MoveError> {
     match session.one(WHAT, TABLE).await {
-        Err(MoveError::Refused { error, .. }) if error.code == UNKNOWN_DATABASE => {
+        Err(MoveError::Refused { error, .. }) if error.code == er::BAD_DB_ERROR => {
             state::create_tables(session).await
         }
         created => created.map(drop),

@@ -2,6 +2,7 @@
 
 use shardline_base::chain;
 use shardline_binlog::{position::Position, transaction::CollectError, undo::UndoError};
+use shardline_model::er;
 use shardline_mysql::connection::Error;
 use shardline_wire::ErrPacket;
 use std::fmt;
@@ -243,10 +244,30 @@ fn without_positions(side: Side) -> &'static str {
 
 /// Retryable server errors: lock wait timeout, deadlock, shutdown, read-only, kill, network, and
 /// too many prepared statements.
-const TRANSIENT: [u16; 13] =
-    [1461, 1205, 1213, 1053, 1077, 1079, 1290, 1317, 1152, 1158, 1159, 1160, 1161];
+const TRANSIENT: [u16; 13] = [
+    er::MAX_PREPARED_STMT_COUNT_REACHED,
+    er::LOCK_WAIT_TIMEOUT,
+    er::LOCK_DEADLOCK,
+    er::SERVER_SHUTDOWN,
+    er::NORMAL_SHUTDOWN,
+    er::SHUTDOWN_COMPLETE,
+    er::OPTION_PREVENTS_STATEMENT,
+    er::QUERY_INTERRUPTED,
+    er::ABORTING_CONNECTION,
+    er::NET_READ_ERROR,
+    er::NET_READ_INTERRUPTED,
+    er::NET_ERROR_ON_WRITE,
+    er::NET_WRITE_INTERRUPTED,
+];
 /// Errors that mean that a disk is full. MySQL gives 3664 if it has no room for a new table's definition.
-const FULL: [u16; 6] = [1021, 1114, 1026, 3, 3664, 3675];
+const FULL: [u16; 6] = [
+    er::DISK_FULL,
+    er::RECORD_FILE_FULL,
+    er::ERROR_ON_WRITE,
+    er::EE_WRITE,
+    er::SDI_OPERATION_FAILED,
+    er::DISK_FULL_NOWAIT,
+];
 
 /// Whether an error means a full disk or tablespace. Error 1005 has the cause in its text.
 fn is_full(error: &ErrPacket) -> bool {

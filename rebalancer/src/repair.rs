@@ -9,10 +9,10 @@ use crate::{
     zoned_rows,
 };
 use shardline_codec::generated::{UTC, set_time_zone};
+use shardline_model::er;
 use shardline_mysql::account::Endpoint;
 
 const WHAT: &str = "repairing a row after a failover";
-const DUPLICATE: u16 = 1062;
 
 /// Writes rows on the receiver while the flow runs. It can overwrite a newer version that the stream
 /// has just applied, so the caller must compare each row again.
@@ -56,7 +56,7 @@ impl RowRepair {
             receiver.log_time_zone().await?;
             let insert = [table.write_sql("INSERT").as_bytes(), &tuple.sql].concat();
             match receiver.run(WHAT, &insert).await {
-                Err(MoveError::Refused { error, .. }) if error.code == DUPLICATE => {}
+                Err(MoveError::Refused { error, .. }) if error.code == er::DUP_ENTRY => {}
                 inserted => drop(inserted?),
             }
         }

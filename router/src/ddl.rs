@@ -12,7 +12,7 @@ use crate::{
     lexer::{Lexer, Span, SqlMode, TokenKind, Tokens},
     plan::{Ddl, DdlKind, Plan, Refusal, ShardingClause, TableName},
 };
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, er};
 use shardline_syntax::ddl::{AttributeKind, ShownTable};
 use std::ops::Range;
 
@@ -100,7 +100,7 @@ fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::new(
-        NOT_SEQUENCE,
+        er::NOT_SEQUENCE2,
         format!("'{}.{}' is not a SEQUENCE", name.database, name.table),
         "use DROP TABLE to drop a table",
     ))
@@ -108,8 +108,6 @@ fn check_sequence(catalog: &Catalog, name: &TableName) -> Result<(), Refusal> {
 
 /// Number of columns in a sequence's table.
 const SEQUENCE_COLUMNS: usize = 8;
-/// The server's error number for a table used where a sequence is required.
-const NOT_SEQUENCE: u16 = 4_090;
 
 fn kind(
     cursor: &mut Cursor<'_, '_>,

@@ -4,17 +4,7 @@ use crate::{
     lexer::LexError,
     plan::{Refusal, Rewrite},
 };
-
-/// ER_NOT_SUPPORTED_YET.
-pub const NOT_SUPPORTED: u16 = 1235;
-/// ER_PARSE_ERROR.
-pub const PARSE_ERROR: u16 = 1064;
-/// ER_NO_DB_ERROR.
-pub const NO_DATABASE: u16 = 1046;
-/// ER_NO_SUCH_TABLE.
-pub const NO_SUCH_TABLE: u16 = 1146;
-/// ER_EMPTY_QUERY.
-pub const EMPTY_QUERY: u16 = 1065;
+use shardline_model::er;
 
 impl Refusal {
     /// Returns the rewrite after which the statement could be planned.
@@ -49,19 +39,19 @@ impl Refusal {
             Rewrite::SetVariables
             | Rewrite::Normalize
             | Rewrite::FilterSystemTables
-            | Rewrite::CallFunctions => NOT_SUPPORTED,
+            | Rewrite::CallFunctions => er::NOT_SUPPORTED_YET,
         };
         Self { rewrite: Some(rewrite), ..Self::new(code, reason, hint) }
     }
 
     /// Builds an ER_NOT_SUPPORTED_YET refusal.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::new(NOT_SUPPORTED, reason, hint)
+        Self::new(er::NOT_SUPPORTED_YET, reason, hint)
     }
 
     /// Whether only sharding causes the refusal, so that a single server may run the statement.
     pub(crate) fn is_sharding_limit(&self) -> bool {
-        self.code == NOT_SUPPORTED
+        self.code == er::NOT_SUPPORTED_YET
     }
 
     /// Refuses a non-UTF-8 identifier, which would not match its name in the catalog.
@@ -77,7 +67,7 @@ impl Refusal {
     /// otherwise it gets that server's own error.
     pub(crate) fn unknown_table(database: &str, table: &str) -> Self {
         Self::new(
-            NO_SUCH_TABLE,
+            er::NO_SUCH_TABLE,
             format!("Table '{database}.{table}' doesn't exist"),
             format!(
                 "if it was created directly on a shard, register it with CREATE DATABASE IF NOT EXISTS {}",
@@ -106,13 +96,13 @@ impl Refusal {
 
     /// Builds a syntax error.
     pub fn syntax(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        Self::new(PARSE_ERROR, reason, hint)
+        Self::new(er::PARSE_ERROR, reason, hint)
     }
 
     /// Refuses an unqualified name when the session has no current database.
     pub fn no_database() -> Self {
         Self::new(
-            NO_DATABASE,
+            er::NO_DB_ERROR,
             "No database selected",
             "select one with USE, or write database.table",
         )
@@ -120,7 +110,7 @@ impl Refusal {
 
     /// Refuses a statement without tokens.
     pub fn empty() -> Self {
-        Self::new(EMPTY_QUERY, "Query was empty", "send a statement")
+        Self::new(er::EMPTY_QUERY, "Query was empty", "send a statement")
     }
 }
 

@@ -5,6 +5,7 @@ use crate::{
     lexer::{TokenKind, Tokens},
     plan::Refusal,
 };
+use shardline_model::er;
 
 /// Shardline's internal schema on every shard.
 pub const OWN_SCHEMA: &str = "_shardline";
@@ -105,7 +106,7 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
     let last = name.rsplit('.').next().unwrap_or(name);
     if !name.is_ascii() {
         return Err(Refusal::new(
-            UNKNOWN_VARIABLE,
+            er::UNKNOWN_SYSTEM_VARIABLE,
             format!("Unknown system variable '{name}'"),
             "SHOW VARIABLES lists the valid names",
         ));
@@ -131,9 +132,6 @@ pub(crate) fn variable(name: &str) -> Result<(), Refusal> {
 pub(crate) fn is_binlog_variable(name: &str) -> bool {
     BINLOG_VARIABLES.iter().any(|variable| variable.eq_ignore_ascii_case(name))
 }
-
-/// ER_UNKNOWN_SYSTEM_VARIABLE.
-const UNKNOWN_VARIABLE: u16 = 1193;
 
 /// Whether a user variable may be [`ROW_BY_ROW`]. Only its digits are compared, because servers
 /// ignore case, accents and some escapes in names.
@@ -189,9 +187,9 @@ mod tests {
             "binlog_row_image",
             "pseudo_thread_id",
         ] {
-            assert_eq!(variable(name).unwrap_err().code, crate::refusal::NOT_SUPPORTED, "{name}");
+            assert_eq!(variable(name).unwrap_err().code, er::NOT_SUPPORTED_YET, "{name}");
         }
-        assert_eq!(variable("sql_lög_bin").unwrap_err().code, UNKNOWN_VARIABLE);
+        assert_eq!(variable("sql_lög_bin").unwrap_err().code, er::UNKNOWN_SYSTEM_VARIABLE);
         for name in ["sql_mode", "innodb_lock_wait_timeout", "binlog_annotate_row_events"] {
             assert!(variable(name).is_ok(), "{name}");
         }

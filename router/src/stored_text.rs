@@ -1,7 +1,8 @@
 //! Keeps the bytes of the strings in a view or stored program, when the proxy reads it from a server.
 
 use crate::lexer::{
-    Lexer, SqlMode, TokenKind, Tokens, charset::is_ascii_safe, literal::unquote, raw_string::RawString,
+    Lexer, SqlMode, TokenKind, Tokens, charset::is_ascii_safe, literal::unquote,
+    raw_string::RawString,
 };
 use data_encoding::HEXLOWER;
 use shardline_syntax::ddl::splice;

@@ -91,3 +91,20 @@ fn crates_have_one_module_style() {
         assert!(!file.ends_with("mod.rs"), "{package}/src/{file}: write foo.rs beside foo/");
     }
 }
+
+#[test]
+fn error_numbers_are_declared_in_one_file() {
+    let is_error_number = |line: &str| {
+        let Some((name, value)) = line.split_once(": u16 = ") else { return false };
+        let is_in_range =
+            value.trim_end_matches(';').parse().is_ok_and(|it: u16| (1000..10_000).contains(&it));
+        name.contains("const ") && !name.ends_with("_PORT") && is_in_range
+    };
+    let mut files = BTreeSet::new();
+    for (package, file, text) in sources().filter(|it| !["tests", "benchmarks"].contains(&&*it.0)) {
+        if text.lines().any(is_error_number) {
+            files.insert(format!("{package}/src/{file}"));
+        }
+    }
+    assert_eq!(Vec::from_iter(files), ["meta/model/src/er.rs"]);
+}

@@ -3,8 +3,11 @@
 use crate::error::OperationError;
 use mysql_async::{Conn, OptsBuilder, Row, SslOpts, Value, prelude::Queryable};
 use shardline_base::chain;
-use shardline_model::catalog::{Catalog, ServerAddress, Shard};
 use shardline_model::swap::INTERNAL_DATABASE;
+use shardline_model::{
+    catalog::{Catalog, ServerAddress, Shard},
+    er,
+};
 use shardline_mysql::binlog_filter::is_logged;
 use shardline_mysql::{account::Account, version::unsupported_server};
 use std::{collections::BTreeMap, time::Duration};
@@ -18,7 +21,18 @@ const QUESTION_MAX: Duration = Duration::from_secs(600);
 const SETTINGS: &str = "SET NAMES utf8mb4, character_set_results = binary, \
      sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0, time_zone = '+00:00'";
 /// The errors for a missing definition, and for a missing or damaged tablespace.
-const LOST_TABLE: [u16; 10] = [1017, 1030, 1033, 1034, 1146, 1712, 1812, 1814, 1877, 1932];
+const LOST_TABLE: [u16; 10] = [
+    er::FILE_NOT_FOUND,
+    er::GET_ERRNO,
+    er::NOT_FORM_FILE,
+    er::NOT_KEYFILE,
+    er::NO_SUCH_TABLE,
+    er::INDEX_CORRUPT,
+    er::TABLESPACE_MISSING,
+    er::TABLESPACE_DISCARDED,
+    er::TABLE_CORRUPT,
+    er::NO_SUCH_TABLE_IN_ENGINE,
+];
 
 /// A logged-in connection to one server.
 pub struct Server {

@@ -1,9 +1,10 @@
 //! What backups must know about storage engines.
 
+use shardline_model::er;
 use shardline_syntax::ddl::ShownTable;
 
 /// MariaDB does not show the definition of a MERGE table that it cannot open.
-const ER_WRONG_MRG_TABLE: u16 = 1168;
+const ER_WRONG_MRG_TABLE: u16 = er::WRONG_MRG_TABLE;
 
 /// What to append to a storage engine's error; empty for most.
 pub(crate) fn advice(code: u16) -> &'static str {

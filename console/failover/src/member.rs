@@ -18,6 +18,7 @@ use shardline_admin::{
 use shardline_base::chain;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
+    er,
     swap::INTERNAL_DATABASE,
 };
 use shardline_mysql::{account::Account, binlog_filter::is_logged, version::status_statement};
@@ -29,9 +30,6 @@ pub const LOOK_MAX: Duration = Duration::from_millis(700);
 pub(super) const ORDER_MAX: Duration = Duration::from_secs(5);
 /// Polling interval.
 pub(super) const PAUSE: Duration = Duration::from_millis(5);
-/// `ER_DISK_FULL`.
-const DISK_FULL: u16 = 1021;
-const ER_NO_SUCH_TABLE: u16 = 1146;
 /// Holds a MariaDB server's data identity. It is neither replicated nor copied by a rebuild.
 pub(super) const IDENTITY_TABLE: &str = "mysql.shardline_identity";
 /// The shortest semi-synchronous timeout that counts as indefinite.
@@ -192,7 +190,7 @@ impl Member {
             Ok(Ok((None, ..))) => {
                 ProbeOutcome::Strange("the status query returned no rows".to_owned())
             }
-            Ok(Err(mysql_async::Error::Server(error))) if error.code == DISK_FULL => {
+            Ok(Err(mysql_async::Error::Server(error))) if error.code == er::DISK_FULL => {
                 ProbeOutcome::Full(error.to_string())
             }
             Ok(Err(error @ mysql_async::Error::Server(_))) => ProbeOutcome::Strange(chain(&error)),
@@ -331,7 +329,7 @@ async fn read_instance(
     };
     let started_unix_s = connection.query_first(start_time_sql(dialect)).await?.unwrap_or_default();
     let stored: Option<(String, u64)> = match connection.query_first(identity).await {
-        Err(mysql_async::Error::Server(error)) if error.code == ER_NO_SUCH_TABLE => None,
+        Err(mysql_async::Error::Server(error)) if error.code == er::NO_SUCH_TABLE => None,
         stored => stored?,
     };
     let (identity, stamp) = stored.unzip();

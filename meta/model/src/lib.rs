@@ -21,6 +21,7 @@ pub mod default_expression;
 pub mod definer;
 pub mod details;
 pub mod differing_replicas;
+pub mod er;
 pub mod event;
 pub mod function;
 pub mod generated;

@@ -6,6 +6,7 @@ pub mod dry_run;
 
 use crate::{
     catalog::{Catalog, Table},
+    er,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
 use serde::{Deserialize, Serialize};
@@ -13,12 +14,15 @@ use serde::{Deserialize, Serialize};
 /// The database on each shard that holds shadow tables and the recycle bin.
 pub const INTERNAL_DATABASE: &str = "_shardline";
 
-const NO_SUCH_TABLE: u16 = 1146;
-const NO_SUCH_KEY: u16 = 1176;
 /// Errors for a constraint or table that is already gone.
-const GONE: [u16; 4] = [1091, 3821, 1049, NO_SUCH_TABLE];
+const GONE: [u16; 4] = [
+    er::CANT_DROP_FIELD_OR_KEY,
+    er::CHECK_CONSTRAINT_NOT_FOUND,
+    er::BAD_DB_ERROR,
+    er::NO_SUCH_TABLE,
+];
 /// Errors of a rename that has already happened.
-const RENAMED: [u16; 3] = [1017, 1050, NO_SUCH_TABLE];
+const RENAMED: [u16; 3] = [er::FILE_NOT_FOUND, er::TABLE_EXISTS_ERROR, er::NO_SUCH_TABLE];
 
 /// A statement of a swap. All steps run in order on one connection, and the whole list can be
 /// repeated from its start after a crash at any step.
@@ -202,7 +206,7 @@ impl Attachments {
             // A server replaces an index that it created for a foreign key, unless it was renamed.
             steps.extend(index.iter().map(|index| SwapStep {
                 sql: format!("ALTER TABLE {table} RENAME KEY {index} TO {index}"),
-                tolerated: vec![NO_SUCH_KEY],
+                tolerated: vec![er::KEY_DOES_NOT_EXITS],
             }));
             steps.push(SwapStep::new(format!("ALTER TABLE {table} ADD {line}")));
         }

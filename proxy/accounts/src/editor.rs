@@ -7,19 +7,13 @@ use shardline_model::{
     account::{ACCOUNTS_VERSION, AccountName, PasswordAge},
     catalog::{Catalog, User},
     change::UserChange,
+    er,
     privileges::{AccountPrivileges, Grant, Scope},
 };
 use shardline_mysql::password::{with_ed25519, with_password};
 use shardline_policy::{PasswordPolicy, Policy};
 use shardline_router::plan::{AccountOptions, AccountStatement, IfExists, Login, LoginMethod};
 use std::{collections::BTreeMap, sync::Arc};
-
-/// ER_USER_CREATE_EXISTS.
-const THERE_ALREADY: u16 = 1973;
-/// ER_USER_DROP_EXISTS.
-const NOT_THERE: u16 = 1974;
-/// ER_WARN_HOSTNAME_WONT_WORK.
-const HOST_NEVER_MATCHES: u16 = 1285;
 
 /// The effect of an account statement.
 #[derive(Debug)]
@@ -55,7 +49,7 @@ pub fn edit(
             let text = format!(
                 "No client can log in as {name}: host names are not resolved. Use an address"
             );
-            notes.push((HOST_NEVER_MATCHES, text));
+            notes.push((er::WARN_HOSTNAME_WONT_WORK, text));
         }
     }
     Ok(AccountEdit { changes, notes })
@@ -144,7 +138,7 @@ impl AccountEditor<'_> {
                                 "Can't create user {}; it already exists",
                                 AccountName::of(&name).in_message()
                             );
-                            self.notes.push((THERE_ALREADY, text));
+                            self.notes.push((er::USER_CREATE_EXISTS, text));
                         }
                         (Some(_), IfExists::Refused | IfExists::Needed) => failed.push(name),
                         (Some(_), IfExists::Replaced) | (None, _) => {
@@ -187,7 +181,7 @@ impl AccountEditor<'_> {
                                 "Can't drop user {}; it doesn't exist",
                                 AccountName::of(name).in_message()
                             );
-                            self.notes.push((NOT_THERE, text));
+                            self.notes.push((er::USER_DROP_EXISTS, text));
                         }
                         None => failed.push(name.clone()),
                     }

@@ -10,14 +10,12 @@ use crate::{
     result::RemainingLimits,
     state::{RestoreCommand, SessionState},
 };
-use shardline_model::sql::quote_identifier;
+use shardline_model::{er, sql::quote_identifier};
 use shardline_wire::{Status, command::Command};
 
 /// Maximum size of a client's statement in a batch, in bytes. A longer one gains little, and must
 /// not be pushed over `max_allowed_packet`.
 const CLIENT_SQL_BYTES_MAX: usize = 64 * 1024;
-/// The error of `SAVEPOINT` once a transaction has used an engine without savepoints, such as Aria.
-pub const ER_CHECK_NOT_IMPLEMENTED: u16 = 1178;
 
 /// Statements that have not been sent yet.
 #[derive(Debug, Default)]
@@ -72,7 +70,8 @@ impl StatementBatch {
     fn after_savepoint(&self, index: usize) -> Option<Self> {
         let at = self.savepoints.iter().position(|it| it.index == index)?;
         let (start, skipped) = (self.savepoints[at].end + 1, index + 1);
-        let shift = |it: &SavepointPlace| SavepointPlace { index: it.index - skipped, end: it.end - start };
+        let shift =
+            |it: &SavepointPlace| SavepointPlace { index: it.index - skipped, end: it.end - start };
         Some(Self {
             sql: self.sql.get(start..)?.to_vec(),
             count: self.count - skipped,
@@ -147,7 +146,8 @@ impl BackendConnection {
             match self.read_one_result(&mut RemainingLimits::new(TextLimits::default())).await {
                 Ok((_, ok)) => self.response_ended(ok.status.difference(Status::MORE_RESULTS)),
                 Err(BackendError::Server { name, error }) => {
-                    if error.code == ER_CHECK_NOT_IMPLEMENTED
+                    // The transaction has used an engine without savepoints, such as Aria.
+                    if error.code == er::CHECK_NOT_IMPLEMENTED
                         && let Some(rest) = sent.kept.and_then(|it| it.after_savepoint(index))
                     {
                         return Box::pin(async {

@@ -14,7 +14,10 @@ use crate::{
     statements::{BackendStatement, BackendStatementCache, SharedStatementCount},
 };
 use bytes::Bytes;
-use shardline_model::id::{Incarnation, ShardId};
+use shardline_model::{
+    er,
+    id::{Incarnation, ShardId},
+};
 use shardline_wire::{
     Capabilities, Connection, ConnectionError, ErrPacket, OkPacket, Status,
     column::ColumnDefinition,
@@ -86,9 +89,6 @@ pub struct BackendConnection {
     /// `None` if no pool has opened it.
     pub(crate) server_thread: Option<crate::half_open::ServerThread>,
 }
-
-/// ER_MAX_PREPARED_STMT_COUNT_REACHED.
-const TOO_MANY: u16 = 1461;
 
 impl BackendConnection {
     /// Wraps an authenticated connection.
@@ -401,8 +401,7 @@ impl BackendConnection {
         let mut head = self.read().await?;
         if head.first() == Some(&ERR) {
             let error = self.server_error(&head);
-            let full =
-                matches!(&error, BackendError::Server { error, .. } if error.code == TOO_MANY);
+            let full = matches!(&error, BackendError::Server { error, .. } if error.code == er::MAX_PREPARED_STMT_COUNT_REACHED);
             if !full || self.statements.len() == 0 {
                 return Err(error);
             }

@@ -3,6 +3,7 @@
 
 use crate::{BackendError, connection::BackendConnection, pool::ShardPool};
 use shardline_base::{BackoffConfig, Shutdown, chain};
+use shardline_model::er;
 use std::{sync::Arc, time::Duration};
 
 /// Backoff while the shard is down; its recovery is detected within 500 ms.
@@ -11,10 +12,6 @@ const BACKOFF: BackoffConfig = BackoffConfig { first_ms: 50, longest_ms: 400 };
 const TIMEOUTS_MAX: u32 = 2;
 /// Minimum interval between probes, however often one is requested.
 const PROBE_SPACING: Duration = Duration::from_millis(20);
-/// ER_CON_COUNT_ERROR ("Too many connections"): the server is up.
-const TOO_MANY_CONNECTIONS: u16 = 1040;
-/// ER_TOO_MANY_USER_CONNECTIONS.
-const USER_LIMIT_REACHED: u16 = 1203;
 
 /// The result of a probe.
 #[derive(Debug)]
@@ -102,7 +99,9 @@ async fn probe(pool: &ShardPool, control: &mut Option<BackendConnection>) -> Pro
     match tokio::time::timeout(pool.config().probe_timeout, attempt).await {
         Ok(Ok(())) => ProbeResult::Up,
         Ok(Err(error)) => match error.server_error() {
-            Some(server) if matches!(server.code, TOO_MANY_CONNECTIONS | USER_LIMIT_REACHED) => {
+            Some(server)
+                if matches!(server.code, er::CON_COUNT_ERROR | er::TOO_MANY_USER_CONNECTIONS) =>
+            {
                 ProbeResult::Up
             }
             _ => ProbeResult::Down(chain(&error)),

@@ -30,7 +30,7 @@ mod result;
 pub mod state;
 mod statements;
 
-pub use batch::{ER_CHECK_NOT_IMPLEMENTED, SentBatch, StatementBatch};
+pub use batch::{SentBatch, StatementBatch};
 pub use cancel::Cancellation;
 pub use class::{ConnClass, ConnRequest, QueuePriority, WorkerId};
 pub use connection::BackendConnection;

@@ -8,6 +8,7 @@ use crate::{
 use shardline_base::chain;
 use shardline_model::{
     catalog::ServerAddress,
+    er,
     sql::{kill_connection, kill_query},
 };
 use std::{sync::Weak, time::Instant};
@@ -161,4 +162,4 @@ fn is_unknown_login(login: &Login, error: &BackendError) -> bool {
 
 /// "Access denied" and "Plugin is not loaded": MySQL assigns an unknown user name an arbitrary
 /// authentication plugin, possibly a disabled one.
-const NOT_KNOWN: [u16; 2] = [1045, 1524];
+const NOT_KNOWN: [u16; 2] = [er::ACCESS_DENIED_ERROR, er::PLUGIN_IS_NOT_LOADED];

@@ -7,14 +7,13 @@
 use crate::{
     BackendError, TextLimits, TextResult, connection::BackendConnection, result::RemainingLimits,
 };
+use shardline_model::er;
 use shardline_txn::sql::{LockReads, OPEN_HANDLE, Packet, StatementRole};
 use shardline_wire::{ErrPacket, Status, command::Command, response::ERR};
 
 /// COM_SET_OPTION values that enable and disable multi-statements.
 pub(super) const MULTI_ON: u16 = 0;
 const MULTI_OFF: u16 = 1;
-/// ER_UNKNOWN_TABLE: the HANDLER is not open.
-const UNKNOWN_TABLE: u16 = 1109;
 
 /// Server-side connection state that packets have set up.
 #[derive(Clone, Copy, Debug, Default)]
@@ -167,7 +166,7 @@ impl BackendConnection {
                     status = last.then_some(ok.status);
                 }
                 Err(BackendError::Server { error, .. }) => {
-                    if packet.uses_handle() && error.code == UNKNOWN_TABLE {
+                    if packet.uses_handle() && error.code == er::UNKNOWN_TABLE {
                         self.told.handle = false;
                     }
                     answer.failed = Some((*part, no_handle.unwrap_or(error)));

@@ -5,11 +5,12 @@ use shardline_lexer::SqlMode;
 use shardline_model::{
     catalog::{Catalog, Table},
     details::ROW_ID,
+    er,
 };
 use shardline_syntax::ddl::{AlterSpec, AlterTable, DropKind, Element, splice};
 
 /// ER_BAD_NULL_ERROR, which an INSERT gives and an ALTER TABLE does not.
-const NULL_IN_COLUMN: u16 = 1048;
+const NULL_IN_COLUMN: u16 = er::BAD_NULL_ERROR;
 
 /// Fails as a server would if the statement drops a primary key that the client has not declared.
 pub fn check_keeps_row_id(alter: &AlterTable, table: &Table) -> Result<(), SqlError> {

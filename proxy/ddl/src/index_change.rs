@@ -11,6 +11,7 @@ use shardline_model::{
     catalog::{Catalog, Table, UniqueKey},
     change::{Change, ChangeError},
     details::ReferentialAction,
+    er,
     global_index::GlobalIndex,
     id::TableId,
     reserved_names::INDEX_PREFIX,
@@ -20,8 +21,6 @@ use shardline_model::{
 use shardline_router::plan::TableName;
 use shardline_syntax::ddl::{Key, ShownTable};
 use std::sync::Arc;
-
-const NO_TABLE_TO_DROP: u16 = 1051;
 
 /// Placeholder for the id of the table that the same schema change creates.
 pub const LAST_MADE: TableId = TableId(0);
@@ -208,7 +207,7 @@ pub fn dropped(
     let mut wanted = of_table(table, Some(found.id), sql.as_bytes());
     wanted.objects.insert(object(&own_name));
     wanted.tables.insert(own.id);
-    wanted.told = ApplyDetection::Again(vec![NO_TABLE_TO_DROP]);
+    wanted.told = ApplyDetection::Again(vec![er::BAD_TABLE_ERROR]);
     wanted.changes = vec![
         Change::DropGlobalIndex { table: index.table },
         Change::DropTable { database: own_name.database, name: own_name.table },

@@ -9,6 +9,7 @@ use shardline_model::{
     binlog::Logged,
     catalog::{Catalog, Table},
     change::Change,
+    er,
     global_index::GlobalIndex,
     recycle::{RECYCLED_MAX, RecycleChange, RecycledTable},
     retention_clock::RetentionClock,
@@ -32,9 +33,6 @@ pub struct StoredTable {
     pub is_corrected: bool,
 }
 
-/// ER_DUP_FIELDNAME.
-const COLUMN_EXISTS: u16 = 1060;
-
 /// Like [`Attachments::around`]. A column that a trigger names, and that the table has lost, gets a
 /// stand-in while the triggers are created.
 fn around(
@@ -49,7 +47,7 @@ fn around(
     let missing = BTreeSet::from_iter(missing.map(|name| quote_identifier(&name)));
     between.extend(missing.iter().map(|name| SwapStep {
         sql: format!("ALTER TABLE {table} ADD {name} TINYINT"),
-        tolerated: vec![COLUMN_EXISTS],
+        tolerated: vec![er::DUP_FIELDNAME],
     }));
     let mut steps = before.around(between, after);
     for name in missing {

@@ -1,6 +1,7 @@
 //! Errors about shards, transactions and the cluster.
 
-use super::{RetryClass, SqlError, number};
+use super::{RetryClass, SqlError};
+use shardline_model::er;
 
 impl SqlError {
     /// A shard did not create a function that the proxy needs to call a stored function.
@@ -42,7 +43,7 @@ impl SqlError {
     /// A distributed transaction wrote something that could not be compensated.
     pub fn not_undoable(reason: &str, advice: &str) -> Self {
         Self::new(
-            number::NOT_SUPPORTED,
+            er::NOT_SUPPORTED_YET,
             b"42000",
             "not_undoable",
             RetryClass::Never,
@@ -112,7 +113,7 @@ impl SqlError {
     /// A backend connection that held a branch of the open transaction was lost.
     pub fn transaction_lost(shard: &str, reason: &str) -> Self {
         Self::new(
-            number::LOCK_DEADLOCK,
+            er::LOCK_DEADLOCK,
             b"40001",
             "transaction_lost",
             RetryClass::Transaction,
@@ -145,7 +146,7 @@ impl SqlError {
     /// The transaction was chosen as the victim of a cross-shard deadlock.
     pub fn deadlock() -> Self {
         Self::new(
-            number::LOCK_DEADLOCK,
+            er::LOCK_DEADLOCK,
             b"40001",
             "deadlock",
             RetryClass::Transaction,
@@ -161,7 +162,7 @@ impl SqlError {
             false => ("rolled back on all shards", "None of its changes remain"),
         };
         Self::new(
-            number::LOCK_DEADLOCK,
+            er::LOCK_DEADLOCK,
             b"40001",
             "transaction_aborted",
             RetryClass::Transaction,
@@ -201,7 +202,7 @@ impl SqlError {
     /// The statement wrote a row locked by an in-doubt transaction, and was rolled back.
     pub fn locked_by_transaction(shard: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "locked_by_transaction",
             RetryClass::Statement,
@@ -286,7 +287,7 @@ impl SqlError {
     /// A transaction that was rolled back on all shards before it prepared anything.
     pub(crate) fn rolled_back(kind: &'static str, why: &str) -> Self {
         Self::new(
-            number::LOCK_DEADLOCK,
+            er::LOCK_DEADLOCK,
             b"40001",
             kind,
             RetryClass::Transaction,
@@ -299,7 +300,7 @@ impl SqlError {
         let text = "Lock wait timeout exceeded: the statement conflicts with a row of an in-doubt or \
                     aborted distributed transaction; retry it";
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "read_undecided",
             RetryClass::Statement,

@@ -1,6 +1,7 @@
 //! Errors about guards, holds and table locks.
 
-use super::{RetryClass, SqlError, number};
+use super::{RetryClass, SqlError};
+use shardline_model::er;
 use shardline_txn_driver::error::TxnError;
 
 impl SqlError {
@@ -116,7 +117,7 @@ impl SqlError {
 
     fn held(kind: &'static str, why: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             kind,
             RetryClass::Statement,

@@ -11,33 +11,8 @@ mod policy;
 mod prepared;
 mod reads;
 
+use shardline_model::er;
 use shardline_router::plan::Refusal;
-
-/// MySQL error numbers that the code checks for.
-pub mod number {
-    /// ER_TABLE_EXISTS_ERROR.
-    pub const TABLE_EXISTS: u16 = 1050;
-    /// ER_WARNING_NOT_COMPLETE_ROLLBACK.
-    pub const INCOMPLETE_ROLLBACK: u16 = 1196;
-    /// The note on a cross-shard write of nontransactional tables.
-    pub const NOT_ATOMIC: u16 = 1105;
-    /// The warning that a statement copied a large table.
-    pub const TABLE_COPIED: u16 = 9110;
-    /// The warning of a statement rule.
-    pub const RULE_WARNING: u16 = 9123;
-    /// Deadlock; the server rolled the whole transaction back.
-    pub const LOCK_DEADLOCK: u16 = 1213;
-    /// ER_CHECKREAD: under MariaDB's `innodb_snapshot_isolation`, a locked row is newer than the snapshot.
-    pub const CHECKREAD: u16 = 1020;
-    /// Lock wait timeout; the server rolled the statement back.
-    pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
-    /// ER_QUERY_INTERRUPTED: the statement was killed.
-    pub const QUERY_INTERRUPTED: u16 = 1317;
-    /// ER_NOT_SUPPORTED_YET.
-    pub const NOT_SUPPORTED: u16 = 1235;
-    /// DROP VIEW of a view that does not exist.
-    pub const UNKNOWN_VIEW: u16 = 4092;
-}
 
 /// Whether and how a client may retry after an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -281,7 +256,7 @@ impl SqlError {
     /// The statement was killed.
     pub fn interrupted() -> Self {
         Self::new(
-            number::QUERY_INTERRUPTED,
+            er::QUERY_INTERRUPTED,
             b"70100",
             "interrupted",
             RetryClass::Statement,
@@ -388,7 +363,7 @@ impl SqlError {
 
     /// An unsupported statement, with the reason and a workaround.
     pub fn not_supported(reason: impl Into<String>, hint: impl Into<String>) -> Self {
-        let refusal = Refusal::new(number::NOT_SUPPORTED, reason, hint);
+        let refusal = Refusal::new(er::NOT_SUPPORTED_YET, reason, hint);
         Self::refused(&refusal)
     }
 

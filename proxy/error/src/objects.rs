@@ -1,6 +1,7 @@
 //! Errors about databases, tables, views and keys that are missing or already exist.
 
-use super::{RetryClass, SqlError, number};
+use super::{RetryClass, SqlError};
+use shardline_model::er;
 
 impl SqlError {
     /// A table that is not in the catalog.
@@ -57,7 +58,7 @@ impl SqlError {
     /// DROP VIEW of a view that does not exist.
     pub fn unknown_view(names: &str) -> Self {
         let text = format!("Unknown VIEW: '{names}'");
-        Self::new(number::UNKNOWN_VIEW, b"42S02", "unknown_view", RetryClass::Never, text)
+        Self::new(er::UNKNOWN_VIEW, b"42S02", "unknown_view", RetryClass::Never, text)
     }
 
     /// CREATE DATABASE of a database that already exists.

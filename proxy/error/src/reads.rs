@@ -1,13 +1,14 @@
 //! Errors of read consistency levels, commit barriers and cursors.
 
-use super::{RetryClass, SqlError, number};
+use super::{RetryClass, SqlError};
+use shardline_model::er;
 use shardline_wire::spool::SpoolError;
 
 impl SqlError {
     /// A read that must not see in-doubt changes timed out waiting for a decision.
     pub fn read_in_doubt(shard: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "read_undecided",
             RetryClass::Statement,
@@ -22,7 +23,7 @@ impl SqlError {
     /// A read conflicts with an aborted transaction whose compensation may be stuck.
     pub fn read_stuck(shard: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "read_stuck",
             RetryClass::Statement,
@@ -37,7 +38,7 @@ impl SqlError {
     /// A transaction's snapshot contains changes that were later compensated.
     pub fn read_undone(shard: &str) -> Self {
         Self::new(
-            number::LOCK_DEADLOCK,
+            er::LOCK_DEADLOCK,
             b"40001",
             "read_undone",
             RetryClass::Transaction,
@@ -64,7 +65,7 @@ impl SqlError {
     /// Every attempt to open snapshots saw only part of a distributed transaction.
     pub fn snapshots_torn(attempts: u32) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "snapshots_torn",
             RetryClass::Statement,
@@ -84,7 +85,7 @@ impl SqlError {
     /// A `strict` read could not get a commit barrier.
     pub fn no_barrier(hindrance: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "no_barrier",
             RetryClass::Statement,
@@ -98,7 +99,7 @@ impl SqlError {
     /// A statement was blocked for too long before it started. `by` is a noun phrase.
     pub fn blocked_by(by: &str) -> Self {
         Self::new(
-            number::LOCK_WAIT_TIMEOUT,
+            er::LOCK_WAIT_TIMEOUT,
             b"HY000",
             "held_up",
             RetryClass::Statement,

@@ -7,6 +7,7 @@ use shardline_binlog::{
     request::{self, DumpFlags, StreamPacket},
     stream_offset::StreamOffset,
 };
+use shardline_model::er;
 use shardline_wire::ErrPacket;
 use std::{
     hash::{BuildHasher, RandomState},
@@ -17,8 +18,6 @@ use std::{
 const HEARTBEAT: Duration = Duration::from_secs(1);
 /// A server that sends nothing for this long is considered lost.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// `ER_MASTER_FATAL_ERROR_READING_BINLOG`: the file is gone, or the position is invalid.
-const FATAL_READ: u16 = 1236;
 
 /// A connection that can carry a binlog stream.
 pub trait Transport: Send {
@@ -118,7 +117,10 @@ impl<T: Transport> BinlogStream<T> {
             StreamPacket::End => Ok(None),
             StreamPacket::Error(packet) => {
                 Err(match ErrPacket::decode(&packet).map_err(connection_error)? {
-                    error if error.code == FATAL_READ && !is_replaced(&error) => {
+                    error
+                        if error.code == er::SOURCE_FATAL_ERROR_READING_BINLOG
+                            && !is_replaced(&error) =>
+                    {
                         Error::Purged(error.to_string())
                     }
                     error => Error::Lost(error.to_string()),

@@ -4,7 +4,7 @@
 //! A server also locks all that a view or a function uses, and keeps the locks of a query that fails
 //! after it has opened its tables. No query here evaluates a view or a function.
 
-use shardline_model::{privileges::Privileges, sql::quote_qualified};
+use shardline_model::{er, privileges::Privileges, sql::quote_qualified};
 use shardline_router::{
     is_system_schema,
     lexer::{Lexer, SqlMode},
@@ -14,9 +14,9 @@ use shardline_router::{
 use std::collections::BTreeMap;
 
 /// `ER_KEY_DOES_NOT_EXITS`, for a view or a table without a primary key.
-pub const NO_PRIMARY_KEY: u16 = 1176;
+pub const NO_PRIMARY_KEY: u16 = er::KEY_DOES_NOT_EXITS;
 /// `ER_BAD_FIELD_ERROR` and `ER_UNKNOWN_TABLE`: the query has its locks, and has failed as intended.
-pub const LOCKED: [u16; 2] = [1054, 1109];
+pub const LOCKED: [u16; 2] = [er::BAD_FIELD_ERROR, er::UNKNOWN_TABLE];
 
 /// The tables and views that a statement names, each with whether it needs a lock for writing. A
 /// weaker lock than the statement's own would deadlock with a schema change that waits for it.

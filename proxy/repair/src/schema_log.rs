@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use shardline_model::{
     catalog::Catalog,
     change::Change,
+    er,
     id::{Epoch, JobId, ShardId},
     schema::{ApplyDetection, SchemaChange, SchemaWork},
     sql::{quote_identifier, quote_string},
@@ -20,7 +21,7 @@ pub const CREATE: [&str; 2] = [
      epoch BIGINT UNSIGNED NOT NULL, state TINYINT NOT NULL, entry MEDIUMBLOB NOT NULL) ENGINE=InnoDB",
 ];
 /// The errors for a missing table or database.
-pub const MISSING: [u16; 2] = [1146, 1049];
+pub const MISSING: [u16; 2] = [er::NO_SUCH_TABLE, er::BAD_DB_ERROR];
 /// The row whose epoch says that the shard needs no earlier change.
 pub const BASELINE: JobId = JobId(0);
 /// The least number of rows that a pruned log keeps.

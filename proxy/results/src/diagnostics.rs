@@ -4,6 +4,7 @@ use super::answer::Table;
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_error::SqlError;
+use shardline_model::er;
 use shardline_router::lexer::{Lexer, SqlMode};
 use shardline_wire::value::ColumnType;
 
@@ -172,7 +173,18 @@ impl Diagnostics {
 
     /// Counts the conditions that report a value which was converted or cut to fit.
     pub fn adjustments(&self) -> usize {
-        const CODES: [u16; 10] = [1048, 1263, 1264, 1265, 1292, 1299, 1364, 1365, 1366, 1406];
+        const CODES: [u16; 10] = [
+            er::BAD_NULL_ERROR,
+            er::WARN_NULL_TO_NOTNULL,
+            er::WARN_DATA_OUT_OF_RANGE,
+            er::WARN_DATA_TRUNCATED,
+            er::TRUNCATED_WRONG_VALUE,
+            er::WARN_INVALID_TIMESTAMP,
+            er::NO_DEFAULT_FOR_FIELD,
+            er::DIVISION_BY_ZERO,
+            er::TRUNCATED_WRONG_VALUE_FOR_FIELD,
+            er::DATA_TOO_LONG,
+        ];
         self.own().filter(|it| CODES.contains(&it.code)).count()
     }
 

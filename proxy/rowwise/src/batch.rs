@@ -6,7 +6,7 @@ use crate::{
     change::{Assignments, batch_update_sql},
     row::{Row, TableInfo},
 };
-use shardline_model::details::RowEvent;
+use shardline_model::{details::RowEvent, er};
 use shardline_router::{
     write_plan::{Step, TableChange, TriggerStep},
     write_statement::Sql,
@@ -14,7 +14,7 @@ use shardline_router::{
 
 /// The errors that a repetition would only get again after the same wait: `ER_LOCK_WAIT_TIMEOUT`, and
 /// the time limits of MariaDB and MySQL.
-const TIMEOUTS: [u16; 3] = [1205, 1969, 3024];
+const TIMEOUTS: [u16; 3] = [er::LOCK_WAIT_TIMEOUT, er::STATEMENT_TIMEOUT, er::QUERY_TIMEOUT];
 
 /// How a batch's rows are written.
 pub(crate) enum Write<'w> {

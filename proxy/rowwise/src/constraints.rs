@@ -9,6 +9,7 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Column, Table},
     details::ReferentialAction,
+    er,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::write_plan::{batching::deletes_in_order, positions};
@@ -16,14 +17,10 @@ use std::collections::BTreeSet;
 
 /// InnoDB's limit on nested referential actions, counting the statement's own change.
 const DEPTH_MAX: usize = 15;
-pub(crate) const DUPLICATE: u16 = 1062;
-const NOT_NULL: u16 = 1048;
-const REFERENCED: u16 = 1451;
-const NO_PARENT: u16 = 1452;
 
 /// Whether IGNORE turns the error into a warning.
 pub(crate) fn is_violation(error: &SqlError) -> bool {
-    [DUPLICATE, REFERENCED, NO_PARENT].contains(&error.number)
+    [er::DUP_ENTRY, er::ROW_IS_REFERENCED_2, er::NO_REFERENCED_ROW_2].contains(&error.number)
 }
 
 /// Returns error 1452 for a key of `child`.
@@ -32,14 +29,14 @@ pub fn no_parent(key: &shardline_model::details::ForeignKey, child: &Table) -> S
         "Cannot add or update a child row: a foreign key constraint fails ({})",
         key.describe(child)
     );
-    SqlError::of_program(NO_PARENT, b"23000", &text)
+    SqlError::of_program(er::NO_REFERENCED_ROW_2, b"23000", &text)
 }
 
 fn referenced(reference: &Reference, child: &Table) -> SqlError {
     let key = reference.key.describe(child);
     let text =
         format!("Cannot delete or update a parent row: a foreign key constraint fails ({key})");
-    SqlError::of_program(REFERENCED, b"23000", &text)
+    SqlError::of_program(er::ROW_IS_REFERENCED_2, b"23000", &text)
 }
 
 /// Returns the distinct keys without NULL that the rows have in these columns.
@@ -205,7 +202,7 @@ impl<H: Host> Run<'_, H> {
                 let key = keys.find(|key| positions(&info.table, &key.columns) == [column]);
                 let key = key.map_or("PRIMARY", |key| &key.name);
                 let text = format!("Duplicate entry '{}' for key '{key}'", id.sql());
-                return Err(SqlError::of_program(DUPLICATE, b"23000", &text).into());
+                return Err(SqlError::of_program(er::DUP_ENTRY, b"23000", &text).into());
             }
         }
         self.host.commit_after_lookup();
@@ -328,8 +325,8 @@ impl<H: Host> Run<'_, H> {
         };
         self.updating.pop();
         done.map_err(|failure| match H::error_of(&failure).map(|error| error.number) {
-            Some(NOT_NULL) => referenced(reference, table).into(),
-            Some(DUPLICATE) => {
+            Some(er::BAD_NULL_ERROR) => referenced(reference, table).into(),
+            Some(er::DUP_ENTRY) => {
                 let text = format!(
                     "Foreign key constraint for table '{}' would lead to a duplicate entry in table '{}'",
                     reference.key.parent_table, table.name

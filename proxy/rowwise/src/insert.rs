@@ -4,7 +4,7 @@
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
     batch::{Batch, Write},
-    constraints::{DUPLICATE, is_violation},
+    constraints::is_violation,
     row::{Row, TableInfo},
     source_columns::SourceColumns,
     sql::{Expression, columns_read},
@@ -14,6 +14,7 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Column, TableKind},
     details::RowEvent,
+    er,
     sql::quote_identifier,
 };
 use shardline_router::shared_locks::with_shared_locks;
@@ -391,7 +392,9 @@ impl<H: Host> Run<'_, H> {
             let done = self.write_insert(info, row, &clocks).await;
             let is_duplicate = match &done {
                 Ok((outcome, _)) => outcome.is_skipped,
-                Err(failure) => H::error_of(failure).is_some_and(|error| error.number == DUPLICATE),
+                Err(failure) => {
+                    H::error_of(failure).is_some_and(|error| error.number == er::DUP_ENTRY)
+                }
             };
             if is_duplicate && is_upsert && !is_retry {
                 self.host.end_savepoint(true).await?;

@@ -12,6 +12,7 @@ use crate::{
 use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
+    er,
     generated::FingerprintSql,
     replay,
     sql::{quote_identifier, quote_qualified},
@@ -28,7 +29,15 @@ use shardline_router::{
 const LIMIT_MAX: u64 = 50_000;
 /// Errors of a query that its write may not get: an unknown or ambiguous column, the syntax,
 /// `max_join_size`, the number of values, a limit of the proxy, and the rows of a scalar subquery.
-const QUERY_ONLY_ERRORS: [u16; 7] = [1052, 1054, 1064, 1104, 1136, 1235, 1242];
+const QUERY_ONLY_ERRORS: [u16; 7] = [
+    er::NON_UNIQ_ERROR,
+    er::BAD_FIELD_ERROR,
+    er::PARSE_ERROR,
+    er::TOO_BIG_SELECT,
+    er::WRONG_VALUE_COUNT_ON_ROW,
+    er::NOT_SUPPORTED_YET,
+    er::SUBQUERY_NO_1_ROW,
+];
 
 /// The condition that the session would compute other values than a row has.
 pub fn differs(table: &Table, prefix: &str, mode: SqlMode) -> String {

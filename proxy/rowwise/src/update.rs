@@ -3,12 +3,11 @@
 use crate::{
     Host, Outcome, Run, Value,
     change::{Assignments, UpdateForm, reference, update_sql},
-    constraints::DUPLICATE,
     row::{Row, TableInfo},
     sql::{Expression, columns_read},
 };
 use shardline_error::SqlError;
-use shardline_model::details::RowEvent;
+use shardline_model::{details::RowEvent, er};
 use shardline_router::{
     write_plan::{batching::reads_shared_state, generated_values::are_read},
     write_statement::Sql,
@@ -115,7 +114,8 @@ impl<H: Host> Run<'_, H> {
         self.check_generated_keys(info, &condition, assigns_key || self.ignores).await?;
         let sql = update_sql(info, form, &assignments, &(condition + info.limit()));
         let written = self.host.write(&sql).await;
-        if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == DUPLICATE) {
+        if written.as_ref().err().and_then(H::error_of).is_some_and(|it| it.number == er::DUP_ENTRY)
+        {
             self.check_restricted(info, old, &assigned).await?;
             // The statement itself skips a duplicate of an owned row.
             if self.ignores && self.catalog.has_unowned_rows(&info.table) {

@@ -5,15 +5,13 @@ use futures_util::future::join_all;
 use shardline_accounts::login::{CatalogUsers, LoginAttempt, PEER_USER};
 use shardline_audit::Actor;
 use shardline_base::Shutdown;
-use shardline_model::retention_clock::RetentionClock;
+use shardline_model::{er, retention_clock::RetentionClock};
 use shardline_stats::DIGEST_STEP_S;
 use shardline_wire::server::AcceptError;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// Interval between samples of row lock waits, and so the resolution of a statement's lock time.
 const LOCK_SAMPLE_PAUSE: Duration = Duration::from_secs(1);
-/// ER_ACCESS_DENIED_ERROR.
-const WRONG_PASSWORD: u16 = 1045;
 
 /// Runs until shutdown, and then writes the rest of the audit.
 pub(crate) async fn run(shared: Arc<Shared>, stop: Shutdown) {
@@ -78,7 +76,7 @@ impl Shared {
     ) -> LoginAttempt {
         let number =
             if let Some(AcceptError::Refused(error)) = error { Some(error.code) } else { None };
-        let attempt = users.finish(number == Some(WRONG_PASSWORD));
+        let attempt = users.finish(number == Some(er::ACCESS_DENIED_ERROR));
         if let Some(attempt) = attempt.as_ref().filter(|_| number.is_some()) {
             self.audit_login(session, attempt, number);
         }

@@ -8,6 +8,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use shardline_model::er;
 use shardline_txn_driver::ticket::{Ticket, Unconfirmed};
 use shardline_wire::{
     capability::Capabilities,
@@ -177,8 +178,7 @@ impl Client {
 
 /// Whether stored values may cause an error: a data exception, a constraint violation or a SIGNAL.
 pub(crate) fn is_rejection((number, state): (u16, [u8; 5])) -> bool {
-    const ER_CHECK_CONSTRAINT_VIOLATED: u16 = 3819;
-    matches!(&state[..2], b"22" | b"23" | b"45") || number == ER_CHECK_CONSTRAINT_VIOLATED
+    matches!(&state[..2], b"22" | b"23" | b"45") || number == er::CHECK_CONSTRAINT_VIOLATED
 }
 
 async fn guarded(

@@ -15,7 +15,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, PacketResponse, PooledConnection, TextLimits};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     lock_key::LockCheck,
     outcome::ReadVerdict,
@@ -32,7 +32,7 @@ use shardline_wire::relay::EndKind;
 const REPEATABLE_READ: &[u8] = b"SET TRANSACTION ISOLATION LEVEL REPEATABLE READ";
 const BEGIN: &[u8] = b"START TRANSACTION";
 /// Errors meaning that Shardline's tables are missing: no distributed transaction wrote here.
-const NO_TABLE: [u16; 2] = [1146, 1049];
+const NO_TABLE: [u16; 2] = [er::NO_SUCH_TABLE, er::BAD_DB_ERROR];
 
 impl Executor {
     /// Runs a single-shard read outside a transaction, in the snapshot of its lock lookup. It is sent

@@ -7,8 +7,8 @@ use super::{
     snapshots::SnapshotScope,
     transaction::{Chain, Verb},
 };
-use crate::error::{SqlError, failure::Failure, number};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use crate::error::{SqlError, failure::Failure};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_txn::lock_key::LockCheck;
 use shardline_txn_driver::{
     announce::{ReadStatus, ShardChecks},
@@ -331,7 +331,7 @@ impl Executor {
             (None, done) | (Some(_), done @ Err(Failure::Client(_) | Failure::Sql(_))) => done,
             // The discarded error may have ended the transaction.
             (Some(_), Err(Failure::Forwarded))
-                if self.diagnostics.last_error() == Some(number::LOCK_DEADLOCK) =>
+                if self.diagnostics.last_error() == Some(er::LOCK_DEADLOCK) =>
             {
                 Err(SqlError::deadlock().into())
             }

@@ -3,7 +3,8 @@
 //! own can try all shards at once, and start again in order if a row is locked.
 
 use super::Executor;
-use crate::error::{failure::Failure, number};
+use crate::error::failure::Failure;
+use shardline_model::er;
 
 /// Makes a MariaDB statement fail instead of waiting for a row lock. MySQL has no such setting.
 pub(super) const NO_WAIT: &[u8] = b"SET STATEMENT innodb_lock_wait_timeout=0 FOR ";
@@ -36,7 +37,7 @@ impl Executor {
     /// Ends the attempts. If one has met a locked row, rolls back and returns true.
     pub(super) async fn restart_in_order<T>(&mut self, outcome: &Result<T, Failure>) -> bool {
         let is_locked = std::mem::take(&mut self.no_wait) == NoWait::Used
-            && matches!(outcome, Err(Failure::Sql(error)) if error.number == number::LOCK_WAIT_TIMEOUT);
+            && matches!(outcome, Err(Failure::Sql(error)) if error.number == er::LOCK_WAIT_TIMEOUT);
         let restarts = is_locked && self.restart_statement().await;
         if restarts {
             self.diagnostics.clear();

@@ -11,13 +11,12 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, ClientLost, Failure, server_error},
-        number,
     },
     execute::Executor,
 };
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, Cancellation, PooledConnection, TextResult};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_router::plan::{InsertId, StatementTraits};
 use shardline_wire::{
     ErrPacket, OkPacket, Status,
@@ -407,7 +406,7 @@ impl Executor {
         if let Some(error) = &forwarded.error {
             self.diagnostics.error(&server_error(error));
         }
-        let interrupted = end.error.is_some_and(|(code, _)| code == number::QUERY_INTERRUPTED);
+        let interrupted = end.error.is_some_and(|(code, _)| code == er::QUERY_INTERRUPTED);
         let is_replaced = failed
             && interrupted
             && forwarded.held.is_some()

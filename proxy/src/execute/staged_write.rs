@@ -29,9 +29,9 @@ use shardline_backend::{
     TextLimits,
     state::{SessionState, SqlLiteral},
 };
-use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
+use shardline_model::{catalog::Catalog, er, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, StagedWrite};
-use shardline_txn_driver::{control::DUPLICATE, open::BackendThread};
+use shardline_txn_driver::open::BackendThread;
 use shardline_wire::{
     Capabilities,
     relay::{EndKind, ResponseSummary},
@@ -115,7 +115,7 @@ impl Executor {
         }
         // Another transaction may have inserted one of the keys in the meantime.
         if is_optimistic
-            && matches!(&rehearsed, Err(Failure::Sql(error)) if error.number == DUPLICATE)
+            && matches!(&rehearsed, Err(Failure::Sql(error)) if error.number == er::DUP_ENTRY)
             && if own { self.restart_statement().await } else { self.transaction.is_open() }
         {
             self.diagnostics.clear();

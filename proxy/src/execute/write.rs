@@ -20,11 +20,10 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_router::plan::{
     AffectedRows, ChosenRows, InsertId, ShardStatement, UpsertAttempt, Write,
 };
-use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::{OkPacket, Status};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -532,7 +531,7 @@ fn earliest_error_first<'n>(
 /// Makes a duplicate key error name the global index.
 pub(super) fn of_index(failure: Failure, index: &str) -> Failure {
     match failure {
-        Failure::Sql(error) if error.number == DUPLICATE => Failure::Sql(error.for_key(index)),
+        Failure::Sql(error) if error.number == er::DUP_ENTRY => Failure::Sql(error.for_key(index)),
         failure => failure,
     }
 }

@@ -6,7 +6,7 @@ use super::handle::ProxyHandle;
 use crate::cluster::context::Shared;
 use futures_util::future::join_all;
 use shardline_base::{Shutdown, unix_s};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_stats::{PersistedMarks, Point, spans, step_of};
 use shardline_txn_driver::control::{Control, ControlError};
 use std::{fmt::Write as _, sync::Arc, time::Duration};
@@ -17,7 +17,6 @@ const PAUSE: Duration = Duration::from_secs(10);
 const POINTS_MAX: usize = 300;
 /// Maximum number of points read from a shard: one week for 60 proxies.
 const READ_MAX: usize = 60_000;
-const NO_SUCH_TABLE: u16 = 1146;
 /// Created on demand, not by [`shardline_txn::sql::SETUP`]: transactions do not need it.
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS _shardline.history (\
      seconds SMALLINT UNSIGNED NOT NULL, \
@@ -75,7 +74,7 @@ async fn write_on(
     now: u64,
 ) -> Result<(), ControlError> {
     match control.query(shard, sql).await {
-        Err(error) if error.number() == Some(NO_SUCH_TABLE) => {
+        Err(error) if error.number() == Some(er::NO_SUCH_TABLE) => {
             control.query(shard, TABLE).await?;
             control.query(shard, sql).await?;
         }
@@ -113,7 +112,7 @@ impl ProxyHandle {
                     // Skip points that a newer version wrote in another format.
                     points.extend(values.filter_map(|text| serde_json::from_slice(text).ok()));
                 }
-                Err(error) if error.number() == Some(NO_SUCH_TABLE) => {}
+                Err(error) if error.number() == Some(er::NO_SUCH_TABLE) => {}
                 Err(error) => {
                     missing.push(format!("history stored on shard {name} is unavailable: {error}"));
                 }

@@ -12,7 +12,6 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
-        number,
     },
     execute::{
         Position,
@@ -25,12 +24,11 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::BackendStatement;
-use shardline_model::{catalog::Catalog, sql::quote_identifier};
+use shardline_model::{catalog::Catalog, er, sql::quote_identifier};
 use shardline_router::{
     lexer::Lexer,
     plan::{Plan, Rewrite, SessionStatement, TableName},
     privileges::PrivilegeRequirement,
-    refusal::NO_SUCH_TABLE,
     router::Scratch,
     template::BindInput,
 };
@@ -42,7 +40,7 @@ use shardline_wire::{
 use std::{borrow::Cow, sync::Arc, time::Instant};
 
 /// ER_UNSUPPORTED_PS: the server can run the statement but not prepare it.
-const UNPREPARABLE: u16 = 1295;
+const UNPREPARABLE: u16 = er::UNSUPPORTED_PS;
 
 impl Session {
     /// COM_STMT_PREPARE.
@@ -212,7 +210,7 @@ impl Session {
         catalog: &Catalog,
     ) -> Failure {
         let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
-        let asks = [number::NOT_SUPPORTED, NO_SUCH_TABLE].contains(&error.number)
+        let asks = [er::NOT_SUPPORTED_YET, er::NO_SUCH_TABLE].contains(&error.number)
             && Lexer::tokenize(sql, self.exec.mode)
                 .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
         if !asks {

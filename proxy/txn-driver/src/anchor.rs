@@ -3,11 +3,11 @@
 
 use crate::{
     account::account_name,
-    control::{Control, ControlError, DUPLICATE, LOCK_WAIT_TIMEOUT},
+    control::{Control, ControlError},
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     outcome::{AbortResult, DecisionRead, DecisionState, decision_state},
     sql::{self, TxnParticipants},
@@ -23,7 +23,7 @@ impl Control {
         match self.try_insert_aborted(names).await {
             Ok(answer) => answer,
             Err(_) if self.pools.was_removed(names.anchor) => AbortResult::Forgotten,
-            Err(error) if error.number() == Some(LOCK_WAIT_TIMEOUT) => AbortResult::Waiting,
+            Err(error) if error.number() == Some(er::LOCK_WAIT_TIMEOUT) => AbortResult::Waiting,
             Err(error) => {
                 tracing::debug!(xid = %names.xid, anchor = %names.anchor, %error, "cannot record an abort on the anchor yet");
                 AbortResult::Unreachable
@@ -41,7 +41,7 @@ impl Control {
                 connection.release();
                 return Ok(AbortResult::Inserted);
             }
-            Some((_, error)) if error.code == DUPLICATE => {}
+            Some((_, error)) if error.code == er::DUP_ENTRY => {}
             Some((_, error)) => {
                 connection.release();
                 return Err(ControlError::Refused(error));

@@ -11,7 +11,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use shardline_backend::{BackendError, PacketResponse, PooledConnection, TextLimits};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_txn::{
     announce::message::Ending,
     commit::{
@@ -533,11 +533,10 @@ impl OwnedNames {
 
 /// Converts the response to a prepare packet to an event.
 fn prepare_event(shard: ShardId, answer: &PacketResponse, refusal: &OnceLock<String>) -> Event {
-    const DUPLICATE: u16 = crate::control::DUPLICATE;
     match &answer.failed {
         None => Event::Prepared(shard),
         Some((StatementRole::Lock | StatementRole::Check, error))
-            if matches!(error.code, DUPLICATE | OUT_OF_RANGE) =>
+            if matches!(error.code, er::DUP_ENTRY | OUT_OF_RANGE) =>
         {
             Event::PrepareLocked(shard)
         }

@@ -8,7 +8,7 @@ use shardline_backend::{
 };
 use shardline_base::chain;
 use shardline_model::{
-    id::ShardId, server_collation::WeightSource, session_defaults::UNRESTRICTED,
+    er, id::ShardId, server_collation::WeightSource, session_defaults::UNRESTRICTED,
 };
 use shardline_txn::sql::{CONTROL_SESSION, Packet};
 use shardline_wire::ErrPacket;
@@ -177,10 +177,9 @@ impl Control {
 
     /// Kills a connection on the shard. Succeeds if the connection is already gone.
     pub async fn kill(&self, shard: ShardId, thread: u64) -> Result<(), ControlError> {
-        const NO_SUCH_THREAD: u16 = 1094;
         match self.query(shard, &shardline_model::sql::kill_connection(thread)).await {
             Ok(_) => Ok(()),
-            Err(error) if error.number() == Some(NO_SUCH_THREAD) => Ok(()),
+            Err(error) if error.number() == Some(er::NO_SUCH_THREAD) => Ok(()),
             Err(error) => Err(error),
         }
     }
@@ -300,13 +299,6 @@ impl ControlConnection {
         }
     }
 }
-
-/// ER_LOCK_WAIT_TIMEOUT.
-pub const LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// ER_LOCK_DEADLOCK.
-pub const DEADLOCK: u16 = 1213;
-/// ER_DUP_ENTRY.
-pub const DUPLICATE: u16 = 1062;
 
 impl WeightSource for ControlConnection {
     type Error = ControlError;

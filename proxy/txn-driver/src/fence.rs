@@ -11,7 +11,10 @@ use crate::{
 };
 use parking_lot::Mutex;
 use shardline_backend::TextResult;
-use shardline_model::id::{Incarnation, ShardId};
+use shardline_model::{
+    er,
+    id::{Incarnation, ShardId},
+};
 use shardline_txn::{
     fencing::{self, Fencing},
     rules::Rules,
@@ -33,9 +36,6 @@ const KILL_PAUSE: Duration = Duration::from_millis(10);
 const WAITING_FOR_REPLICA: &str = "semi-sync";
 /// The process list's user for a connection that is still authenticating.
 const LOGGING_IN: &str = "unauthenticated user";
-/// ER_NO_SUCH_TABLE and ER_BAD_DB_ERROR.
-const NO_SUCH_TABLE: u16 = 1146;
-const UNKNOWN_DATABASE: u16 = 1049;
 
 /// Connections that were authenticating when the account was locked, and so may have passed the
 /// lock check already. Later logins are rejected.
@@ -43,7 +43,7 @@ type LoggingIn = Arc<Mutex<HashMap<ShardId, BTreeSet<u64>>>>;
 
 /// Whether the error means that the `_shardline` tables do not exist.
 pub(super) fn has_no_tables(error: &ControlError) -> bool {
-    matches!(error.number(), Some(NO_SUCH_TABLE | UNKNOWN_DATABASE))
+    matches!(error.number(), Some(er::NO_SUCH_TABLE | er::BAD_DB_ERROR))
 }
 
 impl Distributed {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use shardline_backend::PoolSet;
 use shardline_base::{Policy, Shutdown, Tasks};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     forget::CommittedTxn,
     lock_key::LockSet,
@@ -38,7 +38,7 @@ const RESOLVERS_MAX: usize = 32;
 /// How often to check for new shards.
 const SHARDS_PERIOD: Duration = Duration::from_secs(1);
 /// Errors of a shard without the `_shardline` tables, which never had a distributed transaction.
-const NO_TABLES: [u16; 2] = [1146, 1049];
+const NO_TABLES: [u16; 2] = [er::NO_SUCH_TABLE, er::BAD_DB_ERROR];
 
 /// Finds and resolves unfinished transactions. One per proxy.
 pub struct Recovery {

@@ -7,7 +7,7 @@
 use crate::{
     anchor::number,
     binlog::{BinlogSearcher, SearchError, prepared_us},
-    control::{Control, ControlConnection, ControlError, DUPLICATE},
+    control::{Control, ControlConnection, ControlError},
     fault,
     spool::BranchChanges,
     stuck::{Choice, StuckBranches, StuckResolution},
@@ -17,7 +17,7 @@ use crate::{
 };
 use shardline_backend::PoolSet;
 use shardline_binlog::undo::SESSION;
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     lock_key::LockSet,
     outcome::{BranchResolution, DecisionState},
@@ -133,7 +133,7 @@ impl BranchResolver {
                 fault::point("settle.after_fence", shard).await?;
                 return Ok(BranchResolution::Done);
             }
-            Err(error) if error.number() == Some(DUPLICATE) => {}
+            Err(error) if error.number() == Some(er::DUP_ENTRY) => {}
             Err(error) => return Err(error),
         }
         let Some(mut held) = self.hold(names.xid, shard).await? else {

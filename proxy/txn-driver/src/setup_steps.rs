@@ -9,21 +9,15 @@ use crate::{
 };
 use shardline_backend::{RECONNECT_LOCK, TextResult};
 use shardline_meta_client::generation::{Generation, NEWEST_INCARNATION};
-use shardline_model::{id::Incarnation, sql::quote_string, time_zone_log};
+use shardline_model::{er, id::Incarnation, sql::quote_string, time_zone_log};
 use shardline_txn::sql::{self, SCHEMA_VERSION, SETUP};
 use std::time::{Duration, Instant};
 
 /// Maximum number of incarnation accounts on a server, and of hosts per incarnation.
 pub(super) const ACCOUNTS_MAX: usize = 10_000;
 
-/// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
-const UNKNOWN_DATABASE: u16 = 1049;
-const NO_SUCH_TABLE: u16 = 1146;
-/// ER_CANNOT_USER: CREATE USER found an existing account.
-const CANNOT_USER: u16 = 1396;
-const SYNTAX: u16 = 1064;
 /// The binlog format is STATEMENT, but the isolation level requires row logging.
-const NEEDS_ROWS: u16 = 1665;
+const NEEDS_ROWS: u16 = er::BINLOG_STMT_MODE_AND_ROW_ENGINE;
 /// Reads the semi-sync status and replica count, under their MySQL and MariaDB names.
 const ACKNOWLEDGING: &str = "SHOW GLOBAL STATUS WHERE variable_name IN \
      ('Rpl_semi_sync_source_status', 'Rpl_semi_sync_source_clients', \
@@ -34,7 +28,14 @@ const LOGGED_NO_OP: &str = "INSERT INTO _shardline.schema_version VALUES (1), (0
 /// Polling interval while waiting for a replica.
 const LISTENERS_PAUSE: Duration = Duration::from_millis(20);
 /// Transient errors, unrelated to privileges: lock waits, deadlocks, a full or stopping server.
-const PASSING: [u16; 6] = [1205, 1213, 1040, 1053, 1317, 1927];
+const PASSING: [u16; 6] = [
+    er::LOCK_WAIT_TIMEOUT,
+    er::LOCK_DEADLOCK,
+    er::CON_COUNT_ERROR,
+    er::SERVER_SHUTDOWN,
+    er::QUERY_INTERRUPTED,
+    er::CONNECTION_KILLED,
+];
 
 /// Why a setup step failed.
 pub(super) enum StepError {
@@ -138,7 +139,7 @@ impl SetupSteps<'_> {
         let create = login.sql("CREATE", &account, &self.mine.password);
         match run_account_statement(self.connection, &create).await {
             Ok(_) => {}
-            Err(error) if error.number() == Some(CANNOT_USER) => {
+            Err(error) if error.number() == Some(er::CANNOT_USER) => {
                 let alter = login.sql("ALTER", &account, &self.mine.password);
                 let altered = run_account_statement(self.connection, &alter).await;
                 altered.map_err(|error| self.refusal(&what, error))?;
@@ -330,7 +331,7 @@ async fn semi_sync(connection: &mut ControlConnection) -> Result<SemiSync, Contr
 pub(super) async fn create_tables(connection: &mut ControlConnection) -> Result<u32, ControlError> {
     let version = match connection.query(sql::READ_VERSION).await {
         Ok(rows) => first(rows).and_then(|text| text.parse().ok()).unwrap_or(0),
-        Err(error) if matches!(error.number(), Some(UNKNOWN_DATABASE | NO_SUCH_TABLE)) => 0,
+        Err(error) if matches!(error.number(), Some(er::BAD_DB_ERROR | er::NO_SUCH_TABLE)) => 0,
         Err(error) => return Err(error),
     };
     for statements in SETUP.iter().skip(version as usize) {
@@ -359,7 +360,9 @@ pub(super) async fn one_of(
 ) -> Result<Vec<Vec<Option<String>>>, ControlError> {
     let [usual, other] = statements;
     match connection.query(usual).await {
-        Err(error) if error.number() == Some(SYNTAX) => Ok(texts(connection.query(other).await?)),
+        Err(error) if error.number() == Some(er::PARSE_ERROR) => {
+            Ok(texts(connection.query(other).await?))
+        }
         answer => Ok(texts(answer?)),
     }
 }

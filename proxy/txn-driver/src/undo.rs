@@ -20,7 +20,7 @@ use shardline_binlog::{
     ChangeKind, RowChange,
     undo::{self, RowReport, TableDefinition, UndoError, UndoStatement},
 };
-use shardline_model::{id::ShardId, time_zone_log};
+use shardline_model::{er, id::ShardId, time_zone_log};
 use shardline_txn::{
     sql::{Packet, StatementRole},
     undo_hints::{ExpressionSettings, UndoHints},
@@ -50,16 +50,34 @@ const STATEMENT_ROOM: usize = 4_096;
 
 /// No other writer causes these errors, so `merge` must not pass over the row.
 const HA_FTS_INVALID_DOCID: u16 = 182;
-const BINLOG_CACHE_FULL: [u16; 2] = [1197, 1534];
+const BINLOG_CACHE_FULL: [u16; 2] = [er::TRANS_CACHE_FULL, er::BINLOG_ROW_LOGGING_FAILED];
 /// A procedure does not exist, or the account may not call it. The shard's setup has warned of that.
-const NO_PROCEDURE: [u16; 2] = [1305, 1370];
+const NO_PROCEDURE: [u16; 2] = [er::SP_DOES_NOT_EXIST, er::PROCACCESS_DENIED_ERROR];
 const OUT_OF_RANGE: &str = "ERROR 1690 ";
 
 /// Transient errors: lock waits, deadlocks, full disks, read-only or stopping servers, and kills.
 /// Any other error of an undo statement is attributed to its row.
 const PASSING: [u16; 20] = [
-    1205, 1213, 1021, 1037, 1038, 1040, 1041, 1053, 1114, 1180, 1290, 1317, 1792, 1836, 1927, 1969,
-    3024, 3100, 3572, 1020,
+    er::LOCK_WAIT_TIMEOUT,
+    er::LOCK_DEADLOCK,
+    er::DISK_FULL,
+    er::OUTOFMEMORY,
+    er::OUT_OF_SORTMEMORY,
+    er::CON_COUNT_ERROR,
+    er::OUT_OF_RESOURCES,
+    er::SERVER_SHUTDOWN,
+    er::RECORD_FILE_FULL,
+    er::ERROR_DURING_COMMIT,
+    er::OPTION_PREVENTS_STATEMENT,
+    er::QUERY_INTERRUPTED,
+    er::CANT_EXECUTE_IN_READ_ONLY_TRANSACTION,
+    er::READ_ONLY_MODE,
+    er::CONNECTION_KILLED,
+    er::STATEMENT_TIMEOUT,
+    er::QUERY_TIMEOUT,
+    er::RUN_HOOK_ERROR,
+    er::LOCK_NOWAIT,
+    er::CHECKREAD,
 ];
 
 /// Why an undo did not complete.

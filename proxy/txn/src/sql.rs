@@ -24,7 +24,10 @@ use crate::{
     xid::Xid,
 };
 use data_encoding::HEXLOWER;
-use shardline_model::id::{Incarnation, ShardId};
+use shardline_model::{
+    er,
+    id::{Incarnation, ShardId},
+};
 use std::fmt::Write as _;
 
 /// Maximum number of shards in a distributed transaction: the capacity of `participants`.
@@ -510,7 +513,7 @@ pub fn find_lock_holders(check: &LockCheck) -> String {
 pub const HOLDERS_MAX: usize = 256;
 
 /// The server's "BIGINT value is out of range": a lock check found a conflict.
-pub const OUT_OF_RANGE: u16 = 1690;
+pub const OUT_OF_RANGE: u16 = er::DATA_OUT_OF_RANGE;
 
 /// Builds the end of an autocommit single-shard write, sent after BEGIN and the statement: read the
 /// warnings, which the check would clear; check; COMMIT. If a part fails, the caller must still

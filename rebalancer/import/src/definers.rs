@@ -9,13 +9,10 @@ use crate::{
     server::Server,
 };
 use shardline_model::{
-    account::AccountName, catalog::Catalog, definer::is_backend_account, import::substitute_key,
+    account::AccountName, catalog::Catalog, definer::is_backend_account, er, import::substitute_key,
 };
 use shardline_router::cursor::Cursor;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// ER_NONEXISTING_GRANT: the server has no such account.
-pub(crate) const NO_SUCH_GRANT: u16 = 1141;
 
 /// The source's objects, each with the account that it runs as.
 #[derive(Default)]
@@ -156,7 +153,7 @@ pub(crate) async fn for_source(
         return Ok(true);
     }
     match source.run(format!("SHOW GRANTS FOR {}", name.in_sql())).await {
-        Err(error) if error.code() == Some(NO_SUCH_GRANT) => {
+        Err(error) if error.code() == Some(er::NONEXISTING_GRANT) => {
             object.definition.set_definer("");
             Ok(false)
         }

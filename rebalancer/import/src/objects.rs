@@ -16,14 +16,11 @@ use crate::{
 use shardline_binlog::{Family, undo};
 use shardline_codec::object::{self, DefinitionEntry, Destination};
 use shardline_ddl::information_schema::collation_sql;
-use shardline_model::import::Side;
+use shardline_model::{er, import::Side};
 use shardline_router::{definer::Clauses, lexer::SqlMode};
 use shardline_syntax::trigger::with_database_collation;
 
 pub(crate) use sync::{Pair, sync};
-
-/// ER_SPECIFIC_ACCESS_DENIED_ERROR: the account may not name another definer.
-const DEFINER_DENIED: u16 = 1227;
 
 /// All kinds, in the order in which they are created.
 pub(crate) const KINDS: [ObjectKind; 6] = {
@@ -217,7 +214,7 @@ impl Server {
     /// Returns false if the session's account had to replace the definer.
     async fn run_as_definer(&mut self, mut object: DefinitionEntry) -> Result<bool> {
         match self.run_create(&object).await {
-            Err(error) if error.code() == Some(DEFINER_DENIED) => {
+            Err(error) if error.code() == Some(er::SPECIFIC_ACCESS_DENIED_ERROR) => {
                 object.set_definer("");
                 self.run_create(&object).await.map(|()| false)
             }

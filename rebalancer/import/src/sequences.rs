@@ -1,9 +1,10 @@
 //! Gives the target's sequences the origin's state.
 
 use crate::{error::Result, job::Name, server::Server};
+use shardline_model::er;
 
 /// ER_NO_SUCH_TABLE: the sequence is left out, or the origin has dropped it.
-const MISSING: u16 = 1146;
+const MISSING: u16 = er::NO_SUCH_TABLE;
 
 /// A sequence's row: the first value that is neither issued nor cached, the definition, and the number
 /// of cycles.

@@ -23,6 +23,7 @@ use crate::{
 use shardline_base::unix_s;
 use shardline_model::{
     details::Trigger,
+    er,
     id::Epoch,
     import::{ImportRoute, Side},
 };
@@ -43,8 +44,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// An application uses the proxies if a statement has passed through within this many seconds.
 const PASSED_WITHIN_S: u64 = 60;
-/// ER_EVENT_DOES_NOT_EXIST.
-const NO_SUCH_EVENT: u16 = 1539;
 
 /// Releases the import's hold, and makes the job follow the route. It needs no server.
 pub(crate) async fn adopt_route(tracker: &mut Tracker) -> Result<()> {
@@ -91,7 +90,7 @@ pub(crate) async fn settle(sides: &Sides, tracker: &mut Tracker) -> Result<()> {
     let resumed = resumed.into_iter().filter(|it| job.is_left_out(ObjectKind::Event, it));
     for event in Vec::from_iter(job.switch.paused_events.iter().cloned().chain(resumed)) {
         match server.set_event(&event, "ENABLE").await {
-            Err(error) if error.code() == Some(NO_SUCH_EVENT) => {
+            Err(error) if error.code() == Some(er::EVENT_DOES_NOT_EXIST) => {
                 if !is_source && job.is_left_out(ObjectKind::Event, &event) {
                     job.note(format!(
                         "Event {event} is left out, so it runs on neither side until a rollback."

@@ -19,6 +19,7 @@ use shardline_ddl::information_schema::{self, Definition};
 use shardline_model::{
     catalog::{Catalog, Table},
     details::{ForeignKey, ReferentialAction},
+    er,
     import::Side,
     sql::{quote_identifier, quote_string},
 };
@@ -31,11 +32,29 @@ use std::collections::BTreeSet;
 /// digits, for a default or a key that a `TEXT` column cannot have, for an invisible column without a default,
 /// and for a function or a column that an expression must not use.
 const UNSUPPORTED: [u16; 20] = [
-    1064, 1101, 1115, 1128, 1170, 1273, 1425, 1426, 1901, 1911, 3102, 3763, 3769, 3770, 3813, 3814,
-    3815, 3818, 4108, 4161,
+    er::PARSE_ERROR,
+    er::BLOB_CANT_HAVE_DEFAULT,
+    er::UNKNOWN_CHARACTER_SET,
+    er::FUNCTION_NOT_DEFINED,
+    er::BLOB_KEY_WITHOUT_LENGTH,
+    er::UNKNOWN_COLLATION,
+    er::TOO_BIG_SCALE,
+    er::TOO_BIG_PRECISION,
+    er::GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED,
+    er::UNKNOWN_OPTION,
+    er::MYSQL_GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED,
+    er::GENERATED_COLUMN_NAMED_FUNCTION_IS_NOT_ALLOWED,
+    er::DEFAULT_VAL_GENERATED_FUNCTION_IS_NOT_ALLOWED,
+    er::DEFAULT_VAL_GENERATED_NAMED_FUNCTION_IS_NOT_ALLOWED,
+    er::COLUMN_CHECK_CONSTRAINT_REFERENCES_OTHER_COLUMN,
+    er::CHECK_CONSTRAINT_NAMED_FUNCTION_IS_NOT_ALLOWED,
+    er::CHECK_CONSTRAINT_FUNCTION_IS_NOT_ALLOWED,
+    er::CHECK_CONSTRAINT_REFERS_AUTO_INCREMENT_COLUMN,
+    er::INVISIBLE_NOT_NULL_WITHOUT_DEFAULT,
+    er::UNKNOWN_DATA_TYPE,
 ];
 /// The database or the table does not exist, or the name is a view's.
-pub(crate) const MISSING: [u16; 3] = [1049, 1146, 1347];
+pub(crate) const MISSING: [u16; 3] = [er::BAD_DB_ERROR, er::NO_SUCH_TABLE, er::WRONG_OBJECT];
 
 /// An entry of `information_schema.TABLES`.
 #[derive(Clone, Debug)]

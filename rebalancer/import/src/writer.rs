@@ -11,6 +11,7 @@ use futures_util::future::try_join_all;
 use shardline_codec::generated::{UTC, set_time_zone};
 use shardline_model::{
     catalog::{Catalog, TableKind},
+    er,
     id::ShardId,
 };
 use shardline_replicate::{
@@ -27,10 +28,13 @@ use std::{
 const STATEMENT_BYTES: usize = 256 << 10;
 /// The number of sessions that write.
 const WRITERS: usize = 4;
-/// ER_DUP_ENTRY.
-const DUPLICATE: u16 = 1062;
 /// A cascade meets rows that were copied later: a duplicate key, a child row, a missing parent.
-const FROM_LATER_COPY: [u16; 4] = [1062, 1451, 1452, 1761];
+const FROM_LATER_COPY: [u16; 4] = [
+    er::DUP_ENTRY,
+    er::ROW_IS_REFERENCED_2,
+    er::NO_REFERENCED_ROW_2,
+    er::FOREIGN_DUPLICATE_KEY_WITH_CHILD_INFO,
+];
 
 /// One thing to do on the target.
 #[derive(Debug)]
@@ -160,7 +164,7 @@ impl Server {
     /// Inserts rows. If some exist, as after a restart, it replaces them.
     async fn insert(&mut self, shape: &Shape, rows: &[u8]) -> Result<()> {
         match self.write(shape, "INSERT", rows).await {
-            Err(error) if error.code() == Some(DUPLICATE) => self.replace(shape, rows).await,
+            Err(error) if error.code() == Some(er::DUP_ENTRY) => self.replace(shape, rows).await,
             done => done,
         }
     }

@@ -19,6 +19,7 @@ use crate::{
 };
 use shardline_binlog::{Family, RowChange, TableMap, literal, undo::image::ColumnMapping};
 use shardline_codec::Query;
+use shardline_model::er;
 use shardline_mysql::connection::QueryResult;
 use shardline_replicate::{
     checkpoint::CopyProgress,
@@ -35,9 +36,8 @@ pub(super) const POSITIONS: &str = "CREATE TABLE IF NOT EXISTS _shardline.shadow
     PRIMARY KEY (move_id, direction)) ENGINE=InnoDB";
 
 const WHAT: &str = "copying rows to the shadow table";
-const DUPLICATE: u16 = 1062;
 /// The errors for a NULL, of an INSERT and of MySQL's ALTER TABLE.
-const BAD_NULL: u16 = 1048;
+const BAD_NULL: u16 = er::BAD_NULL_ERROR;
 const INVALID_USE_OF_NULL: (u16, [u8; 5]) = (1138, *b"22004");
 /// Changed keys are applied early when there are this many.
 const PENDING_MAX: usize = 50_000;
@@ -95,7 +95,7 @@ pub(super) struct Replay {
 /// Whether a server has rejected a row's value.
 fn is_about_value(failure: &MoveError) -> bool {
     // A truncated value, and a CHECK constraint on MySQL.
-    const OTHERS: [u16; 2] = [1265, 3819];
+    const OTHERS: [u16; 2] = [er::WARN_DATA_TRUNCATED, er::CHECK_CONSTRAINT_VIOLATED];
     matches!(failure, MoveError::Refused { error, .. }
         if matches!(error.sql_state, [b'2', b'2' | b'3', ..]) || OTHERS.contains(&error.code))
 }
@@ -140,7 +140,7 @@ impl Replay {
         session.one(WHAT, &conversion.insert_settings()).await?;
         session.log_time_zone().await?;
         let written = match run_all(session, &copy.inserts).await {
-            Err(MoveError::Refused { error, side, what }) if error.code == DUPLICATE => {
+            Err(MoveError::Refused { error, side, what }) if error.code == er::DUP_ENTRY => {
                 session.one(WHAT, "ROLLBACK").await?;
                 Err(MoveError::Refused { error, side, what })
             }

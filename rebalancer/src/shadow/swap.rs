@@ -13,6 +13,7 @@ use shardline_codec::definition::read_expressions;
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
+    er,
     sql::{quote_identifier, quote_qualified},
     swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
@@ -25,7 +26,7 @@ const WHAT: &str = "swapping the tables";
 /// How long MySQL, which has no NOWAIT for table locks, may wait for them.
 const LOCK_WAIT: Duration = Duration::from_millis(25);
 /// Errors for a lock that was not granted.
-const BUSY: [u16; 3] = [1205, 1213, 1317];
+const BUSY: [u16; 3] = [er::LOCK_WAIT_TIMEOUT, er::LOCK_DEADLOCK, er::QUERY_INTERRUPTED];
 
 impl DefinitionSource for Session {
     type Error = MoveError;

@@ -2,12 +2,12 @@
 
 use super::{check_count, end};
 use crate::{
-    stored_text::with_hexadecimal_separators,
     cursor::Cursor,
     lexer::TokenKind,
     parse::Pieces,
     plan::{DdlKind, IfExists, Refusal},
     splice::Splicer,
+    stored_text::with_hexadecimal_separators,
 };
 
 /// Options that precede the keyword VIEW; the shards keep only the algorithm.

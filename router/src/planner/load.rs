@@ -23,17 +23,11 @@ use crate::{
 use clauses::{Clauses, FieldTarget};
 use shardline_model::{
     catalog::{Table, TableKind},
+    er,
     id::ShardId,
     sql::quote_identifier,
 };
 use std::sync::Arc;
-
-/// ER_NO_SUCH_TABLE.
-const NO_SUCH_TABLE: u16 = 1146;
-/// ER_BAD_FIELD_ERROR.
-const NO_SUCH_COLUMN: u16 = 1054;
-/// ER_FIELD_SPECIFIED_TWICE.
-const NAMED_TWICE: u16 = 1110;
 
 /// Template of a LOAD DATA statement.
 #[derive(Debug)]
@@ -76,7 +70,7 @@ pub(crate) fn plan(context: &Context<'_>) -> Result<PlanForm, Refusal> {
     };
     let Some(table) = find_table(context.catalog, database, &clauses.table) else {
         return Err(Refusal::new(
-            NO_SUCH_TABLE,
+            er::NO_SUCH_TABLE,
             format!("Table '{database}.{}' doesn't exist", clauses.table),
             "SHOW TABLES lists the database's tables",
         ));
@@ -195,7 +189,7 @@ impl<'a> Fields<'a> {
         let mut named = listed.chain(&clauses.assigned);
         if let Some(name) = named.find(|name| column_index(table, name).is_none()) {
             return Err(Refusal::new(
-                NO_SUCH_COLUMN,
+                er::BAD_FIELD_ERROR,
                 format!("Unknown column '{name}' in 'field list'"),
                 format!("SHOW COLUMNS FROM `{}` lists the columns", table.name),
             ));
@@ -209,7 +203,7 @@ impl<'a> Fields<'a> {
         });
         if let Some(name) = twice {
             return Err(Refusal::new(
-                NAMED_TWICE,
+                er::FIELD_SPECIFIED_TWICE,
                 format!("Column '{name}' specified twice"),
                 "assign unwanted fields to a user variable",
             ));

@@ -11,6 +11,7 @@ use crate::{
 };
 use shardline_model::{
     account::AccountName,
+    er,
     privileges::{AccountPrivileges, Grant, Privileges, Scope},
     roles::Requirement,
 };
@@ -19,10 +20,6 @@ use std::{num::NonZeroU16, str::FromStr};
 
 /// Maximum number of accounts in one statement.
 const ACCOUNTS_MAX: usize = 1_000;
-/// ER_ILLEGAL_GRANT_FOR_TABLE.
-const NOT_ON_TABLES: u16 = 1144;
-/// ER_WRONG_USAGE.
-const NOT_ON_DATABASES: u16 = 1221;
 /// Authentication plugins for which password hashes are stored.
 const PLUGINS: &[&str] = &["mysql_native_password", "caching_sha2_password"];
 /// Resource limits that are accepted only with the value 0, which means no limit.
@@ -422,9 +419,9 @@ fn grants(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Vec<Gra
     }
     let (code, hint) = match scope {
         Scope::Table { .. } | Scope::Column { .. } => {
-            (NOT_ON_TABLES, "grant it on the database, or ON *.*")
+            (er::ILLEGAL_GRANT_FOR_TABLE, "grant it on the database, or ON *.*")
         }
-        Scope::Database(_) | Scope::Everywhere => (NOT_ON_DATABASES, "grant it ON *.*"),
+        Scope::Database(_) | Scope::Everywhere => (er::WRONG_USAGE, "grant it ON *.*"),
     };
     let reason = format!("{} cannot be granted on {scope}", wrong.names().join(", "));
     Err(Refusal::new(code, reason, hint))
@@ -433,7 +430,7 @@ fn grants(cursor: &mut Cursor<'_, '_>, database: Option<&str>) -> Result<Vec<Gra
 fn on_column(privileges: Privileges, scope: &Scope, column: &str) -> Result<Grant, Refusal> {
     let Scope::Table { database, table } = scope.clone() else {
         let reason = format!("column privileges cannot be granted on {scope}");
-        return Err(Refusal::new(NOT_ON_TABLES, reason, "name a table"));
+        return Err(Refusal::new(er::ILLEGAL_GRANT_FOR_TABLE, reason, "name a table"));
     };
     let scope = Scope::Column { database, table, column: column.to_lowercase() };
     match Privileges::all_on(&scope).contains(privileges) {

@@ -1,7 +1,7 @@
 //! Lets a recovery go on without a view or stored program that a server cannot create from its own
 //! text. The binlog is in row format, so no later row depends on it. No I/O.
 
-use shardline_model::sql::quote_qualified;
+use shardline_model::{er, sql::quote_qualified};
 use shardline_router::lexer::{Lexer, SqlMode, Tokens};
 use std::collections::BTreeMap;
 
@@ -11,12 +11,6 @@ const MODIFIERS: &str = "OR REPLACE AGGREGATE ALGORITHM UNDEFINED MERGE TEMPTABL
      SQL SECURITY INVOKER";
 /// A statement has its object's name within this many tokens.
 const HEAD_TOKENS: usize = 26;
-/// `ER_PARSE_ERROR`.
-pub(super) const PARSE_ERROR: u16 = 1064;
-/// `ER_DUPLICATED_VALUE_IN_TYPE`: the server has replaced characters of `ENUM` members.
-const DUPLICATE_MEMBER: u16 = 1291;
-const UNKNOWN_COLUMN: u16 = 1054;
-const NO_SUCH_ROUTINE: u16 = 1305;
 
 /// A view or a stored program.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -82,8 +76,9 @@ impl OmittedObjects {
         let Target { is_drop, object, names } = self.target(sql)?;
         let drop = [format!("DROP {} IF EXISTS ", object.kind).into_bytes(), names].concat();
         // Dumps of earlier releases lack packages, and may have a trigger that names a dropped column.
-        let is_unloadable = [PARSE_ERROR, DUPLICATE_MEMBER, NO_SUCH_ROUTINE].contains(&code)
-            || (code == UNKNOWN_COLUMN && object.kind == "TRIGGER");
+        let is_unloadable = [er::PARSE_ERROR, er::DUPLICATED_VALUE_IN_TYPE, er::SP_DOES_NOT_EXIST]
+            .contains(&code)
+            || (code == er::BAD_FIELD_ERROR && object.kind == "TRIGGER");
         if !is_unloadable && !self.reasons.contains_key(&object) {
             return None;
         }
@@ -160,7 +155,7 @@ mod tests {
             ),
             ("CREATE DEFINER=\"a\"@\"%\" PACKAGE BODY \"k\" AS", "PACKAGE BODY IF EXISTS \"k\""),
         ] {
-            assert_eq!(last_step(&mut objects, sql, PARSE_ERROR), Some(format!("DROP {drop}")));
+            assert_eq!(last_step(&mut objects, sql, er::PARSE_ERROR), Some(format!("DROP {drop}")));
         }
         assert_eq!(objects.reasons.len(), 3);
         assert!(last_step(&mut objects, "DROP TRIGGER e.g", 1360).is_some());
@@ -173,9 +168,9 @@ mod tests {
     fn other_failures_end_the_recovery() {
         let mut objects = OmittedObjects::default();
         for (sql, code) in [
-            ("CREATE TABLE event (view INT", PARSE_ERROR),
-            ("ALTER TABLE t ADD view INT", PARSE_ERROR),
-            ("CREATE INDEX event ON t (", PARSE_ERROR),
+            ("CREATE TABLE event (view INT", er::PARSE_ERROR),
+            ("ALTER TABLE t ADD view INT", er::PARSE_ERROR),
+            ("CREATE INDEX event ON t (", er::PARSE_ERROR),
             ("CREATE TRIGGER g BEFORE INSERT ON lost FOR EACH ROW DO 1", 1146),
         ] {
             assert_eq!(last_step(&mut objects, sql, code), None, "{sql}");

@@ -10,7 +10,7 @@ use super::{
         review_indexes,
     },
     log_file::{files_after, start},
-    omitted_objects::{ObjectName, OmittedObjects, PARSE_ERROR},
+    omitted_objects::{ObjectName, OmittedObjects},
     record::{BaseDump, DumpFormat},
     replay_plan::{BinlogRange, ReplayPlan},
     replay_script,
@@ -22,7 +22,7 @@ use crate::{
 };
 use shardline_admin::{dialect::Dialect, error::OperationError};
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
-use shardline_model::{catalog::ServerAddress, id::ShardId, sql::quote_string};
+use shardline_model::{catalog::ServerAddress, er, id::ShardId, sql::quote_string};
 use shardline_mysql::{
     account::{Account, endpoint},
     connection::{Connection, Error},
@@ -42,8 +42,6 @@ const LIFTED_MAX: usize = 1_000;
 const STATEMENT_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// How much of a failed DDL statement an error shows, in characters.
 const SHOWN_MAX: usize = 120;
-/// ER_BAD_DB_ERROR.
-const UNKNOWN_DATABASE: u16 = 1049;
 /// The binary log does not record that a session had lifted these checks.
 const UNLOGGED_SETTINGS: &str =
     "SET innodb_strict_mode = 0 /*M! , system_versioning_alter_history = KEEP */";
@@ -224,7 +222,8 @@ impl ShardLoad {
                         continue;
                     };
                     // After a syntax error, what follows may be the inside of a string.
-                    let goes_on = matches!(&error, Error::Refused(it) if it.code != PARSE_ERROR);
+                    let goes_on =
+                        matches!(&error, Error::Refused(it) if it.code != er::PARSE_ERROR);
                     let first = first_error.take().unwrap_or_else(|| self.failed(&error, sql));
                     if !goes_on {
                         return Err(first);
@@ -363,7 +362,7 @@ async fn use_database(
 ) -> Result<(), Error> {
     let statement = |verb: &str| [verb.as_bytes(), quoted_name].concat();
     let is_missing = matches!(other.run(&statement("USE ")).await,
-        Err(Error::Refused(error)) if error.code == UNKNOWN_DATABASE);
+        Err(Error::Refused(error)) if error.code == er::BAD_DB_ERROR);
     if is_missing {
         other.run(&statement("CREATE DATABASE ")).await?;
     }
@@ -383,7 +382,7 @@ async fn run(
 ) -> Result<(), Error> {
     match server.run(sql).await {
         Ok(_) => omitted.observe(sql),
-        Err(Error::Refused(error)) if is_exact || error.code != PARSE_ERROR => {
+        Err(Error::Refused(error)) if is_exact || error.code != er::PARSE_ERROR => {
             let steps = omitted.omit(sql, error.code, &error.message_text());
             let Some(steps) = steps else { return Err(Error::Refused(error)) };
             for step in steps {

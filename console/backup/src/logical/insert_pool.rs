@@ -6,6 +6,7 @@ use super::{
 };
 use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
+use shardline_model::er;
 use shardline_replicate::apply::{Applier, Sink};
 use std::{collections::VecDeque, sync::Arc};
 use tokio::sync::Semaphore;
@@ -13,9 +14,6 @@ use tokio::sync::Semaphore;
 /// A server computes generated columns in the SQL mode of the session that opened the table. An INSERT that
 /// needs its own mode has the table reopened up to this often.
 const REOPENS_MAX: u32 = 10;
-
-/// ER_DUP_ENTRY.
-const DUPLICATE_KEY: u16 = 1062;
 
 /// A multi-row INSERT.
 #[derive(Default)]
@@ -72,7 +70,7 @@ impl InsertPool {
 }
 
 fn with_remedy(error: OperationError) -> OperationError {
-    if error.server_number() != Some(DUPLICATE_KEY) {
+    if error.server_number() != Some(er::DUP_ENTRY) {
         return error;
     }
     error.hint(

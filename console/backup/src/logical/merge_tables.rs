@@ -3,11 +3,11 @@
 
 use super::{manifest::TableEntry, session::Session};
 use shardline_admin::error::OperationError;
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_model::{
+    er,
+    sql::{quote_identifier, quote_qualified},
+};
 use shardline_syntax::ddl::ShownTable;
-
-/// ER_NOT_SUPPORTED_YET.
-const NOT_SUPPORTED: u16 = 1235;
 
 fn union_of(create: &str) -> Option<&str> {
     ShownTable::parse(create).option("UNION").map(|it| &create[it.span.clone()])
@@ -22,7 +22,7 @@ pub(super) fn without_members(create: &str) -> Option<String> {
 
 /// Whether a proxy has refused the members of a MERGE table.
 pub(super) fn is_misplaced(error: &OperationError) -> bool {
-    error.server_number() == Some(NOT_SUPPORTED)
+    error.server_number() == Some(er::NOT_SUPPORTED_YET)
 }
 
 /// The note for a table whose members were refused.

@@ -32,7 +32,7 @@ use parking_lot::Mutex;
 use shardline_admin::error::OperationError;
 use shardline_model::{
     catalog::Catalog,
-    reserved_names,
+    er, reserved_names,
     sql::{quote_identifier, quote_qualified, quote_string},
 };
 use shardline_mysql::account::Account;
@@ -43,8 +43,6 @@ use std::sync::{Arc, atomic::Ordering};
 /// The distribution clause of an unsharded table.
 pub(super) const SINGLE: &str = "SINGLE";
 
-/// MySQL's ER_CHECK_CONSTRAINT_DUP_NAME.
-const DUPLICATE_CHECK_NAME: u16 = 3822;
 /// Mark the message of a sharding clause that a proxy does not support, or cannot parse.
 const REFUSED: [&str; 2] = ["ERROR 1235 ", "ERROR 1064 "];
 
@@ -474,7 +472,7 @@ async fn create_table(
 ) -> Result<Vec<String>, OperationError> {
     match session.run_with_stopwords(create, table.stopwords.as_ref()).await {
         Err(error) if foreign_keys::is_malformed(&error) => {}
-        Err(error) if error.server_number() == Some(DUPLICATE_CHECK_NAME) => {
+        Err(error) if error.server_number() == Some(er::CHECK_CONSTRAINT_DUP_NAME) => {
             let message = format!(
                 "another table has a CHECK constraint with the name of one in {}; restore it under \
                  another name with --as NAME, or drop that constraint first: {error}",

@@ -14,12 +14,12 @@ use shardline_codec::{
     other_family,
     stopwords::Stopwords,
 };
-use shardline_model::id::ShardId;
 use shardline_model::reference_systems::ReferenceSystems;
 use shardline_model::result_settings::{
     ChangedSetting, NAMED_ZONES_SQL, ResultSettings, UTC_OFFSETS_SQL,
 };
 use shardline_model::sql::quote_identifier;
+use shardline_model::{er, id::ShardId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -297,7 +297,6 @@ async fn unknown_collations(
     server: &mut Session,
     manifest: &Manifest,
 ) -> Result<BTreeSet<String>, OperationError> {
-    const ER_UNKNOWN_COLLATION: u16 = 1273;
     let settings = manifest.definitions.iter().filter_map(|it| it.settings.as_ref());
     let mut names = BTreeSet::from_iter(named_collations(manifest).flat_map(|(_, names)| names));
     names.extend(settings.map(|it| it.collation.clone()).filter(|it| !it.is_empty()));
@@ -305,7 +304,7 @@ async fn unknown_collations(
     let mut unknown = BTreeSet::new();
     for name in names {
         let probe = server.run(&format!("DO '' COLLATE {}", quote_identifier(&name))).await;
-        if probe.is_err_and(|it| it.server_number() == Some(ER_UNKNOWN_COLLATION)) {
+        if probe.is_err_and(|it| it.server_number() == Some(er::UNKNOWN_COLLATION)) {
             unknown.insert(name);
         }
     }

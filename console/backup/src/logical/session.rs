@@ -15,6 +15,7 @@ use shardline_codec::{
 use shardline_ddl::inherited_collation::without_inherited_collations;
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
+    er,
     session_defaults::{UNRESTRICTED, assign_vector_defaults},
     sql::quote_identifier,
 };
@@ -31,7 +32,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1_800);
 const ATTEMPTS_MAX: u32 = 20;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(50);
 /// Lock wait timeout and deadlock. The statement had no effect.
-const ROLLED_BACK: [u16; 2] = [1205, 1213];
+const ROLLED_BACK: [u16; 2] = [er::LOCK_WAIT_TIMEOUT, er::LOCK_DEADLOCK];
 
 /// Address and credentials for a proxy.
 #[derive(Clone)]
@@ -87,7 +88,6 @@ pub(crate) const SIGNED_MODE: [&str; 2] = [
     "SET sql_mode = CONCAT(@@sql_mode, ',NO_UNSIGNED_SUBTRACTION')",
     "SET sql_mode = REPLACE(@@sql_mode, 'NO_UNSIGNED_SUBTRACTION', '')",
 ];
-const ER_GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED: u16 = 1901;
 
 fn failed(sql: impl AsRef<[u8]>, reason: &str) -> OperationError {
     let sql = sql.as_ref();
@@ -193,7 +193,7 @@ impl Session {
         let ran = async {
             match self.run_with_timeout(sql.as_bytes()).await {
                 Err(Error::Server(it))
-                    if it.code == ER_GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED => {}
+                    if it.code == er::GENERATED_COLUMN_FUNCTION_IS_NOT_ALLOWED => {}
                 ran => return ran,
             }
             let [before, after] = SIGNED_MODE;

@@ -8,7 +8,7 @@ use shardline_codec::{
     ReadError, Row,
     definition::{TableSchema, read_table},
 };
-use shardline_model::catalog::ServerAddress;
+use shardline_model::{catalog::ServerAddress, er};
 use shardline_mysql::{
     account::{Account, endpoint},
     connection::{Connection, Error, text},
@@ -16,7 +16,7 @@ use shardline_mysql::{
 use std::{fmt::Display, time::Duration};
 
 /// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
-const NOT_FOUND: [u16; 2] = [1049, 1146];
+const NOT_FOUND: [u16; 2] = [er::BAD_DB_ERROR, er::NO_SUCH_TABLE];
 /// How long a statement may wait for a metadata lock, in seconds.
 const LOCK_WAIT_S: u64 = 120;
 /// How long a response may take, and how long the server waits for a slow sink.

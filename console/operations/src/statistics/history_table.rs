@@ -4,10 +4,8 @@
 use super::cluster_statistics::ClusterWide;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_proxy::server::handle::ProxyHandle;
-
-const NO_SUCH_TABLE: u16 = 1146;
 
 /// Renders text as a binary literal, which no SQL mode or character set affects.
 pub(crate) fn literal(text: &str) -> String {
@@ -23,7 +21,7 @@ pub(crate) async fn write(
 ) -> Option<ShardId> {
     for shard in shards {
         let mut written = proxy.query_shard(shard, insert).await;
-        if written.as_ref().is_err_and(|error| error.number() == Some(NO_SUCH_TABLE))
+        if written.as_ref().is_err_and(|error| error.number() == Some(er::NO_SUCH_TABLE))
             && proxy.query_shard(shard, create).await.is_ok()
         {
             written = proxy.query_shard(shard, insert).await;
@@ -51,7 +49,7 @@ pub(crate) async fn read<T: DeserializeOwned>(
             Ok(rows) => all.value.extend(
                 rows.iter().filter_map(|row| serde_json::from_str(row.first()?.as_ref()?).ok()),
             ),
-            Err(error) if error.number() == Some(NO_SUCH_TABLE) => {}
+            Err(error) if error.number() == Some(er::NO_SUCH_TABLE) => {}
             Err(error) => {
                 all.missing.push(format!("history stored on shard {name} is unavailable: {error}"))
             }

@@ -5,7 +5,7 @@ use crate::view::Listing;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::{OperationError, Problem};
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, er};
 use shardline_proxy::{
     cluster::registry::{COUNTER_BITS, Kill},
     server::{
@@ -15,9 +15,6 @@ use shardline_proxy::{
 };
 use shardline_stats::{DigestStat, Point, SlowStatement};
 use std::{collections::BTreeMap, time::Duration};
-
-/// MySQL error number for an unknown session id.
-const NO_SUCH_THREAD: u16 = 1094;
 
 /// How long each proxy retains per-second metrics.
 const SECONDS_KEPT: Duration = Duration::from_secs(600);
@@ -316,7 +313,9 @@ impl Statistics {
     pub async fn kill_session(&self, id: u64, query_only: bool) -> Result<(), OperationError> {
         let kill = if query_only { Kill::Query } else { Kill::Connection };
         self.inside()?.kill(id, kill).await.map_err(|error| match error.number {
-            NO_SUCH_THREAD => OperationError::not_found("session", id).hint("it may have ended"),
+            er::NO_SUCH_THREAD => {
+                OperationError::not_found("session", id).hint("it may have ended")
+            }
             _ => OperationError::unavailable("proxy", error.message_text()),
         })
     }

@@ -11,6 +11,7 @@ use shardline_codec::{
 };
 use shardline_model::{
     catalog::Catalog,
+    er,
     result_settings::{ChangedSetting, ResultSettings},
     sql::quote_qualified,
 };
@@ -38,12 +39,11 @@ pub(super) async fn refuse_changed_defaults(
     catalog: &Catalog,
     existing: &mut Server,
 ) -> Result<(), OperationError> {
-    const NO_SUCH_TABLE: u16 = 1146;
     for table in catalog.tables().filter(|it| !it.is_view()) {
         let (database, name) = (&table.database, &table.name);
         let clauses = match stored_default_clauses(&mut Definitions(existing), database, name).await
         {
-            Err(ReadError::Query(error)) if error.server_number() == Some(NO_SUCH_TABLE) => {
+            Err(ReadError::Query(error)) if error.server_number() == Some(er::NO_SUCH_TABLE) => {
                 continue;
             }
             read => {

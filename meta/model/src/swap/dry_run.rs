@@ -6,11 +6,23 @@ use super::{DefinitionSource, INTERNAL_DATABASE};
 use crate::{
     catalog::{Catalog, Table},
     details::ForeignKey,
+    er,
     sql::{quote_identifier, quote_qualified},
 };
 
 /// The errors for a key that does not fit its parent, or whose parent is a view.
-const REJECTIONS: [u16; 10] = [1005, 1215, 1347, 1506, 1822, 1824, 1825, 3734, 3780, 6125];
+const REJECTIONS: [u16; 10] = [
+    er::CANT_CREATE_TABLE,
+    er::CANNOT_ADD_FOREIGN,
+    er::WRONG_OBJECT,
+    er::FOREIGN_KEY_ON_PARTITIONED,
+    er::FK_NO_INDEX_PARENT,
+    er::FK_CANNOT_OPEN_PARENT,
+    er::FK_INCORRECT_OPTION,
+    er::FK_NO_COLUMN_PARENT,
+    er::FK_INCOMPATIBLE_COLUMNS,
+    er::FK_NO_UNIQUE_INDEX_PARENT,
+];
 
 /// A foreign key with its tables.
 pub struct Reference<'a> {

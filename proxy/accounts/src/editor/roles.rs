@@ -1,8 +1,8 @@
 //! Creating, dropping and granting roles.
 
-use super::{AccountEditor, NOT_THERE, THERE_ALREADY, new_user};
+use super::{AccountEditor, new_user};
 use shardline_error::SqlError;
-use shardline_model::{catalog::User, roles::Membership};
+use shardline_model::{catalog::User, er, roles::Membership};
 use shardline_router::plan::{IfExists, RoleChoice};
 
 impl AccountEditor<'_> {
@@ -28,7 +28,7 @@ impl AccountEditor<'_> {
             match (self.user(name), there) {
                 (Some(_), IfExists::Kept) => {
                     let text = format!("Can't create role '{name}'; it already exists");
-                    self.notes.push((THERE_ALREADY + ROLES_AFTER_USERS, text));
+                    self.notes.push((er::USER_CREATE_EXISTS + ROLES_AFTER_USERS, text));
                     continue;
                 }
                 (Some(found), IfExists::Replaced) if found.admission.is_role => {}
@@ -57,7 +57,7 @@ impl AccountEditor<'_> {
                 match if_exists {
                     true => {
                         let text = format!("Can't drop role '{name}'; it doesn't exist");
-                        self.notes.push((NOT_THERE + ROLES_AFTER_USERS, text));
+                        self.notes.push((er::USER_DROP_EXISTS + ROLES_AFTER_USERS, text));
                     }
                     false => failed.push(name.clone()),
                 }

@@ -16,6 +16,7 @@ use connection::Connection;
 use shardline_base::unix_s;
 use shardline_ddl::index_table::PAGE;
 use shardline_model::{
+    er,
     id::{Incarnation, ShardId},
     schema::{SchemaChange, SchemaFill, SchemaObject},
     sql::quote_qualified,
@@ -26,10 +27,7 @@ use shardline_replicate::{
     copy::Copier,
     throttle::{JobThrottle, throttle},
 };
-use shardline_txn_driver::{
-    control::{DEADLOCK, LOCK_WAIT_TIMEOUT},
-    fault::point,
-};
+use shardline_txn_driver::fault::point;
 use std::{
     ops::RangeInclusive,
     time::{Duration, Instant},
@@ -77,7 +75,7 @@ pub(super) async fn run(
 }
 
 fn is_transient((_, failure): &Failed) -> bool {
-    matches!(failure, ShardFailure::ServerError(error) if [DEADLOCK, LOCK_WAIT_TIMEOUT].contains(&error.number))
+    matches!(failure, ShardFailure::ServerError(error) if [er::LOCK_DEADLOCK, er::LOCK_WAIT_TIMEOUT].contains(&error.number))
 }
 
 impl Backfill<'_> {

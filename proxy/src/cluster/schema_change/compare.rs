@@ -9,6 +9,7 @@ use crate::cluster::{
 use shardline_model::{
     catalog::{Catalog, Column},
     change::Change,
+    er,
     schema::SchemaChange,
 };
 use shardline_model::{
@@ -99,7 +100,7 @@ async fn constraints(
     let mut changes = Vec::new();
     for table in after.tables().filter(|table| tables.contains(&table.id) && !table.is_view()) {
         let text = match schema::show_create(control, shard, table).await {
-            Err(error) if error.number() == Some(super::shards::WRONG_MERGE_TABLE) => continue,
+            Err(error) if error.number() == Some(er::WRONG_MRG_TABLE) => continue,
             text => text?,
         };
         let found = ShownTable::parse(&text).constraints(&table.database);

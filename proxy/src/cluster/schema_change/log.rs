@@ -3,6 +3,7 @@
 use crate::{cluster::context::Shared, error::SqlError};
 use futures_util::future::join_all;
 use shardline_model::{
+    er,
     id::ShardId,
     schema::{SchemaChange, SchemaEnd, SchemaStage},
 };
@@ -13,13 +14,20 @@ use shardline_repair::{
 use shardline_txn_driver::control::ControlError;
 use std::time::{Duration, Instant};
 
-const DUPLICATE_KEY: u16 = 1062;
 /// How long a new change waits for a repair, and the interval between checks.
 const REPAIR_WAIT_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The errors for too many connections, a shutdown, a lock conflict, a read-only server and a kill.
-pub(super) const TRANSIENT: [u16; 7] = [1040, 1053, 1205, 1213, 1290, 1317, 1927];
+pub(super) const TRANSIENT: [u16; 7] = [
+    er::CON_COUNT_ERROR,
+    er::SERVER_SHUTDOWN,
+    er::LOCK_WAIT_TIMEOUT,
+    er::LOCK_DEADLOCK,
+    er::OPTION_PREVENTS_STATEMENT,
+    er::QUERY_INTERRUPTED,
+    er::CONNECTION_KILLED,
+];
 
 /// Whether a write may succeed later.
 pub(super) fn is_transient(error: &ControlError) -> bool {
@@ -53,7 +61,7 @@ pub(super) async fn begin(
     let control = &shared.distributed.control;
     let write = |shard| async move {
         match control.query(shard, insert).await {
-            Err(error) if error.number() == Some(DUPLICATE_KEY) => Ok(false),
+            Err(error) if error.number() == Some(er::DUP_ENTRY) => Ok(false),
             Err(error) if error.number().is_some_and(|it| schema_log::MISSING.contains(&it)) => {
                 for sql in schema_log::CREATE {
                     control.query(shard, sql).await?;

@@ -7,6 +7,7 @@ use shardline_ddl::held_names::HeldNames;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     details::DETAILS_VERSION,
+    er,
     id::{Epoch, ShardId},
     schema::{ApplyDetection, SchemaChange},
 };
@@ -45,7 +46,14 @@ pub(super) fn has_single_table(catalog: &Catalog, change: &SchemaChange, shard: 
 }
 
 /// Server errors meaning that there is nothing to undo.
-const UNDONE_ALREADY: [u16; 6] = [1008, 1051, 1060, 1061, 1091, 1146];
+const UNDONE_ALREADY: [u16; 6] = [
+    er::DB_DROP_EXISTS,
+    er::BAD_TABLE_ERROR,
+    er::DUP_FIELDNAME,
+    er::DUP_KEYNAME,
+    er::CANT_DROP_FIELD_OR_KEY,
+    er::NO_SUCH_TABLE,
+];
 
 /// Whether every proxy has acknowledged the epoch `since` or a newer one.
 pub(crate) async fn all_acknowledged(shared: &Shared, since: Epoch) -> bool {

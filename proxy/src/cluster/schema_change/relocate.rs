@@ -21,13 +21,14 @@ use shardline_backend::{
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     change::Change,
+    er,
     id::ShardId,
     predicate,
     server_collation::ServerCollation,
     sql::{quote_identifier, quote_qualified},
 };
 use shardline_router::utf8_literal;
-use shardline_txn_driver::{control::DUPLICATE, fault::point};
+use shardline_txn_driver::fault::point;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// A failure and the shard on which it occurred.
@@ -40,7 +41,7 @@ const DELETED_MAX: u64 = 10_000;
 /// Maximum number of duplicate values that the error lists per key.
 const LISTED_MAX: usize = 10;
 /// The error number for a row that no range or list covers.
-const NO_OWNER: u16 = 1526;
+const NO_OWNER: u16 = er::NO_PARTITION_FOR_GIVEN_VALUE;
 /// The temporary table in which a shard collects the keys that it will own.
 const KEYS: &str = "`_shardline`.`repair_keys`";
 const SETTINGS: [(&str, &str); 4] = [
@@ -84,7 +85,7 @@ pub(super) async fn run(shared: &Shared, correction: &Change, again: bool) -> Re
              TABLE again",
             duplicates.join("; ")
         );
-        let error = SqlError::from_server(DUPLICATE, *b"23000", message.into_bytes());
+        let error = SqlError::from_server(er::DUP_ENTRY, *b"23000", message.into_bytes());
         return Err((servers.shards()[0], ShardFailure::ServerError(error)));
     }
     for table in tables {

@@ -13,12 +13,13 @@ use crate::{
 };
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
+    er,
     id::{ShardId, TableId},
 };
 use shardline_txn_driver::control::ControlError;
 
 /// ER_TABLE_DEF_CHANGED, which ends a change that its session must prepare again.
-pub(crate) const NO_LONGER_EMPTY: u16 = 1412;
+pub(crate) const NO_LONGER_EMPTY: u16 = er::TABLE_DEF_CHANGED;
 
 fn query(table: &Table, rows: u64) -> String {
     format!("SELECT 1 FROM {} LIMIT {rows}, 1", full_name(&name_of(table)))

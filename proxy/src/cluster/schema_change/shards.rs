@@ -16,6 +16,7 @@ use shardline_backend::{
 use shardline_model::{
     catalog::Catalog,
     change::Change,
+    er,
     id::{MoveId, ShardId, TableId},
     schema::{SchemaChange, SchemaObject},
     sql::quote_identifier,
@@ -32,13 +33,8 @@ pub(super) const LOCK_WAIT: &str = "SET SESSION lock_wait_timeout = 1";
 /// which queues behind the DDL, and no server sees that deadlock.
 const ONLINE_LOCK_WAIT_S: i64 = 50;
 
-const TABLE_NOT_LOCKED: u16 = 1100;
-const NO_SUCH_TABLE: u16 = 1146;
-/// A MERGE table has lost a member.
-pub(super) const WRONG_MERGE_TABLE: u16 = 1168;
 /// With GTIDs, MySQL refuses to lock transactional and nontransactional tables in one statement.
-const MIXED_ENGINES: u16 = 1785;
-const HISTORY_PARTITIONS_FAILED: u16 = 4189;
+const MIXED_ENGINES: u16 = er::GTID_UNSAFE_NON_TRANSACTIONAL_TABLE;
 
 /// Why a step failed on a shard.
 pub(super) enum ShardFailure {
@@ -85,13 +81,13 @@ impl Locks {
                     Err(error)
                         if matches!(
                             error.number(),
-                            Some(NO_SUCH_TABLE | MIXED_ENGINES | WRONG_MERGE_TABLE)
+                            Some(er::NO_SUCH_TABLE | MIXED_ENGINES | er::WRONG_MRG_TABLE)
                         ) =>
                     {
                         return Ok((*shard, lock_by_engine(control, *shard, &tables).await?));
                     }
                     // A lock adds the history partitions that are due, which may be too many.
-                    Err(error) if error.number() == Some(HISTORY_PARTITIONS_FAILED) => {
+                    Err(error) if error.number() == Some(er::VERS_HIST_PART_FAILED) => {
                         connection.query(&format!("SET STATEMENT timestamp = 1 FOR {sql}")).await?;
                     }
                     locked => drop(locked?),
@@ -145,7 +141,7 @@ impl Locks {
         for connection in connections {
             match connection.query(sql).await {
                 Ok(found) if !found.rows.is_empty() => return Ok(true),
-                Err(error) if error.number() != Some(TABLE_NOT_LOCKED) => return Err(error),
+                Err(error) if error.number() != Some(er::TABLE_NOT_LOCKED) => return Err(error),
                 Ok(_) | Err(_) => {}
             }
         }
@@ -231,7 +227,7 @@ async fn look(
                         first_text(&rows, 1).map(|text| ShownTable::parse(&text).without_counter())
                     }
                     Err(error) if error.number().is_some_and(|one| ABSENT.contains(&one)) => None,
-                    Err(error) if error.number() == Some(WRONG_MERGE_TABLE) => {
+                    Err(error) if error.number() == Some(er::WRONG_MRG_TABLE) => {
                         Some("MERGE".to_owned())
                     }
                     // A server prints some views only in the collation that they were created with, and
@@ -255,10 +251,8 @@ async fn look(
     Ok(number)
 }
 
-/// ER_BAD_DB_ERROR.
-const UNKNOWN_DATABASE: u16 = 1049;
 /// Error numbers for a missing table or database.
-pub(super) const ABSENT: [u16; 2] = [NO_SUCH_TABLE, UNKNOWN_DATABASE];
+pub(super) const ABSENT: [u16; 2] = [er::NO_SUCH_TABLE, er::BAD_DB_ERROR];
 
 /// Returns the fingerprint that `objects` have if none of them exists.
 pub(super) fn absent(objects: &BTreeSet<SchemaObject>) -> u64 {
@@ -381,7 +375,7 @@ async fn send(
     }
     let applied = connection.apply(&state).await.map_err(shard_failure);
     let is_dropped = state.database().is_some()
-        && matches!(&applied, Err(ShardFailure::ServerError(it)) if it.number == UNKNOWN_DATABASE);
+        && matches!(&applied, Err(ShardFailure::ServerError(it)) if it.number == er::BAD_DB_ERROR);
     let done = match applied {
         Ok(()) => run_on(&mut connection, change, &state, sql).await,
         Err(failure) => Err(failure),

@@ -13,6 +13,7 @@ use shardline_codec::{
 };
 use shardline_model::{
     catalog::Table,
+    er,
     id::ShardId,
     schema::SchemaChange,
     sql::quote_qualified,
@@ -20,8 +21,6 @@ use shardline_model::{
 };
 use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::{ControlConnection, ControlError};
-
-const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 /// A connection of its own, because a swap changes the session's settings.
 pub(crate) struct ShardDefinitions(ControlConnection, Option<Endpoint>);
@@ -93,7 +92,7 @@ pub(super) async fn run(
     is_owner: impl Fn() -> bool,
 ) -> Result<TextResult, ShardFailure> {
     let failure = |error: ControlError| match error {
-        ControlError::Refused(error) if error.code != LOCK_WAIT_TIMEOUT => {
+        ControlError::Refused(error) if error.code != er::LOCK_WAIT_TIMEOUT => {
             ShardFailure::ServerError(SqlError::from_server(
                 error.code,
                 error.sql_state,

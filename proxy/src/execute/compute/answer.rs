@@ -6,7 +6,6 @@ use super::{
     super::single::{Attempt, ForwardedResponse, SingleRun, broken_off},
     scratch::ComputeConnection,
 };
-use crate::error::number;
 use crate::{
     error::{
         SqlError,
@@ -16,6 +15,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::state::SessionState;
+use shardline_model::er;
 use shardline_router::plan::InsertId;
 use shardline_wire::{
     Capabilities, OkPacket,
@@ -106,7 +106,7 @@ impl Executor {
         payload: &Bytes,
     ) -> Result<(), Failure> {
         if end.kind == EndKind::Err {
-            let is_killed = end.error.is_some_and(|(code, _)| code == number::QUERY_INTERRUPTED);
+            let is_killed = end.error.is_some_and(|(code, _)| code == er::QUERY_INTERRUPTED);
             match self.registration.kill.reason().filter(|_| is_killed) {
                 Some(reason) => self.client.queue_error(&reason),
                 None => self.client.connection.queue_packet(payload),
@@ -123,7 +123,7 @@ impl Executor {
         })?;
         ok.status = self.status(run.position);
         ok.last_insert_id = end.last_insert_id;
-        ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(number::TABLE_COPIED).into());
+        ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(er::TABLE_COPIED).into());
         ok.warnings = ok.warnings.saturating_add(self.governed.warnings().len() as u16);
         let capabilities = self.client.capabilities;
         self.client.connection.queue_with(|out| match rows {

@@ -6,12 +6,13 @@ use super::{
     scratch::{ComputeConnection, PendingLoad},
 };
 use crate::{
-    error::{SqlError, failure::Failure, number::TABLE_COPIED},
+    error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level, transaction::branches::WatchFailure},
 };
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
 use shardline_compute::keys::KeyCollector;
+use shardline_model::er;
 use shardline_router::plan::{Fetch, ShardStatement};
 use shardline_wire::row::TextRow;
 use std::time::Instant;
@@ -98,13 +99,13 @@ impl Executor {
         let fetched = self.stream_fetched_rows((filling, is_whole), scratch, &mut sources).await;
         let (table, rows) = (&fetch.table.table, scratch.rows - before);
         tracing::trace!(table, rows, "fetched rows");
-        if rows >= LARGE_TABLE_ROWS && is_whole && !self.diagnostics.has(TABLE_COPIED) {
+        if rows >= LARGE_TABLE_ROWS && is_whole && !self.diagnostics.has(er::TABLE_COPIED) {
             self.observed.copied_table();
             let text = format!(
                 "The statement copied {rows} rows of table '{table}' to one server, because no \
                  condition or join key narrows it; see EXPLAIN SHARDING"
             );
-            self.diagnostics.push(Level::Warning, TABLE_COPIED, text);
+            self.diagnostics.push(Level::Warning, er::TABLE_COPIED, text);
         }
         // The statement itself will repeat any warning raised by a pushed-down condition.
         sources.forget_warnings();

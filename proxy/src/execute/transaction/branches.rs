@@ -14,9 +14,9 @@ use crate::{
 };
 use shardline_backend::{
     BackendConnection, BackendError, Cancellation, ConnRequest, OverflowPermit, PooledConnection,
-    ER_CHECK_NOT_IMPLEMENTED, QueuePriority, SentBatch, StatementBatch,
+    QueuePriority, SentBatch, StatementBatch,
 };
-use shardline_model::{id::ShardId, time_zone_log};
+use shardline_model::{er, id::ShardId, time_zone_log};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use shardline_wire::{ErrPacket, OkPacket, Status, command::Command, response::ERR};
 use smallvec::SmallVec;
@@ -302,7 +302,7 @@ impl Executor {
         connection.finish_restore().await?;
         for _ in 0..entry.preamble {
             if let Err(error) = read_ok(connection).await?
-                && error.number != ER_CHECK_NOT_IMPLEMENTED
+                && error.number != er::CHECK_NOT_IMPLEMENTED
             {
                 // The statement is already pipelined; closing the connection rolls it back.
                 connection.poison();
@@ -409,7 +409,9 @@ impl Executor {
                 statements.push(&unsent);
             }
             if let Err(error) = connection.run_batch(statements).await {
-                return Err(self.lost(shard, Access::READ, BackendFailure::Lost(error.to_string())).await);
+                return Err(self
+                    .lost(shard, Access::READ, BackendFailure::Lost(error.to_string()))
+                    .await);
             }
             self.transaction.open.iter_mut().for_each(|it| it.mark_savepoints_sent(shard));
             match connection.query_ok(sql).await {

@@ -6,13 +6,12 @@ use crate::{
     error::{
         SqlError,
         failure::{Failure, server_error},
-        number,
     },
     execute::Executor,
 };
 use futures_util::future::join_all;
 use shardline_backend::TextLimits;
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_txn::{
     coordinator::LOCK_TIMEOUT,
     guard::GUARD_WAIT_TIMEOUT,
@@ -166,7 +165,7 @@ impl Executor {
         if self.wrote_no_transactional_table(&finish, &written).await {
             let text =
                 "The change was not atomic across shards: the storage engine is not transactional";
-            self.push_note(number::NOT_ATOMIC, text);
+            self.push_note(er::UNKNOWN_ERROR, text);
             return self.finish_plainly(&finish).await;
         }
         let admitted = self.admit_distributed_commit(&finish.writers, &mut written).await;

@@ -5,12 +5,11 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
-        number,
     },
     execute::{Executor, diagnostics::Level},
 };
 use shardline_backend::{BackendError, PooledConnection};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn_driver::snapshot::roll_back_in_background;
 use shardline_wire::command::Command;
 use smallvec::SmallVec;
@@ -49,7 +48,7 @@ impl Executor {
         let finish = self.transaction.restart_statement();
         let rolled_back = self.finish_plainly(&finish).await;
         self.ended();
-        rolled_back.is_ok() && !self.diagnostics.has(number::INCOMPLETE_ROLLBACK)
+        rolled_back.is_ok() && !self.diagnostics.has(er::WARNING_NOT_COMPLETE_ROLLBACK)
     }
 
     /// Sends a plain COMMIT or ROLLBACK to all branches in parallel.
@@ -97,9 +96,9 @@ impl Executor {
 
     /// A statement with this warning is never retried, since it would be applied twice.
     pub(crate) fn warn_of_incomplete_rollback(&mut self) {
-        if !self.diagnostics.has(number::INCOMPLETE_ROLLBACK) {
+        if !self.diagnostics.has(er::WARNING_NOT_COMPLETE_ROLLBACK) {
             let text = "Some non-transactional changed tables couldn't be rolled back";
-            self.diagnostics.push(Level::Warning, number::INCOMPLETE_ROLLBACK, text);
+            self.diagnostics.push(Level::Warning, er::WARNING_NOT_COMPLETE_ROLLBACK, text);
         }
     }
 

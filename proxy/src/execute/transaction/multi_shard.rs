@@ -4,10 +4,10 @@
 
 use super::{Chain, Verb};
 use crate::{
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::Executor,
 };
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use std::time::Instant;
 
@@ -116,9 +116,7 @@ impl Executor {
             (outcome, _) if self.registration.kill.is_deadlock() => {
                 self.handle_deadlock(outcome).await
             }
-            (Err(Failure::Sql(error)), Some(reason))
-                if error.number == number::QUERY_INTERRUPTED =>
-            {
+            (Err(Failure::Sql(error)), Some(reason)) if error.number == er::QUERY_INTERRUPTED => {
                 Err(SqlError::clone(&reason).into())
             }
             (outcome, _) => outcome,
@@ -132,7 +130,7 @@ impl Executor {
         outcome: Result<(), Failure>,
     ) -> Result<(), Failure> {
         match outcome {
-            Err(Failure::Sql(error)) if error.number == number::QUERY_INTERRUPTED => {
+            Err(Failure::Sql(error)) if error.number == er::QUERY_INTERRUPTED => {
                 let finish = self.transaction.finish(Verb::Rollback, Chain::No);
                 // An unresponsive branch is closed, which rolls back too.
                 let _ = self.finish(finish).await;

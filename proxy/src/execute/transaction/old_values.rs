@@ -9,7 +9,6 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
-        number,
     },
     execute::Executor,
 };
@@ -17,7 +16,7 @@ use shardline_backend::{
     PooledConnection,
     state::{Names, SessionState, SqlLiteral},
 };
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_router::plan::TableName;
 use shardline_rowwise::old_values::{differs, select_fingerprints};
 use shardline_txn::undo_hints::{ExpressionSettings, UndoHints};
@@ -190,7 +189,7 @@ impl HintLog<'_> {
         let added = self.add_query(settings, &format!("{select} {differs}")).await?;
         added.map(|()| Extent::Table).map_err(|failure| {
             let reason = match failure {
-                BackendFailure::Told(error) if error.number == number::LOCK_WAIT_TIMEOUT => {
+                BackendFailure::Told(error) if error.number == er::LOCK_WAIT_TIMEOUT => {
                     return SqlError::deadlock_with_ddl(&table.name).into();
                 }
                 BackendFailure::Told(error) => error.message_text().to_string(),

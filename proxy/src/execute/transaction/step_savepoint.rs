@@ -3,12 +3,14 @@
 
 use super::{Access, Transaction, rollback_to_sql};
 use crate::{
-    error::{SqlError, failure::{BackendFailure, Failure}},
+    error::{
+        SqlError,
+        failure::{BackendFailure, Failure},
+    },
     execute::Executor,
 };
 use shardline_backend::{BackendError, PooledConnection};
-
-const ER_SP_DOES_NOT_EXIST: u16 = 1305;
+use shardline_model::er;
 
 impl Transaction {
     /// Whether a transaction exists, even one that no statement has used yet.
@@ -65,7 +67,7 @@ impl Executor {
         drop(connection);
 
         let reason = match error {
-            BackendError::Server { error, .. } if error.code == ER_SP_DOES_NOT_EXIST => {
+            BackendError::Server { error, .. } if error.code == er::SP_DOES_NOT_EXIST => {
                 "a statement failed, and its part there cannot be rolled back alone, because the \
                  transaction has used a table without savepoints, such as an Aria table"
                     .to_owned()

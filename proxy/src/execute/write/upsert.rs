@@ -1,12 +1,12 @@
 //! Judges the responses to an [`UpsertAttempt`]. No I/O.
 
 use crate::error::{SqlError, failure::Failure};
+use shardline_model::er;
 use shardline_router::plan::{IndexRows, UpsertAttempt, Write};
-use shardline_txn_driver::control::DUPLICATE;
 use shardline_wire::OkPacket;
 
 /// ER_NO_REFERENCED_ROW_2. A single server might have updated another row instead of inserting.
-const NO_PARENT: u16 = 1452;
+const NO_PARENT: u16 = er::NO_REFERENCED_ROW_2;
 
 /// Returns the global index entries to insert, given the parts' responses in shard order.
 ///
@@ -49,7 +49,7 @@ fn are_new(attempt: UpsertAttempt, ok: &OkPacket, rows: u64) -> Option<bool> {
 pub(super) fn or_staged(plan: &Write, failure: Failure) -> Failure {
     match &failure {
         Failure::Sql(error)
-            if plan.upsert.is_some() && [DUPLICATE, NO_PARENT].contains(&error.number) =>
+            if plan.upsert.is_some() && [er::DUP_ENTRY, NO_PARENT].contains(&error.number) =>
         {
             needs_staging()
         }

@@ -18,7 +18,9 @@ use crate::{
 use shardline_accounts::visibility::sees_table;
 use shardline_backend::state::SqlLiteral;
 use shardline_ddl::system_query;
-use shardline_model::{catalog::Catalog, id::Epoch, import::ImportRoute, privileges::Privileges};
+use shardline_model::{
+    catalog::Catalog, er, id::Epoch, import::ImportRoute, privileges::Privileges,
+};
 use shardline_passthrough::{
     SessionFacts,
     admit::{ClusterStatement, Denial, Request},
@@ -30,7 +32,6 @@ use shardline_passthrough::{
 };
 use shardline_router::{
     plan::{LockedTable, Plan, SessionStatement, ShowTarget, Single, TableName, Target},
-    refusal::NO_SUCH_TABLE,
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
 };
@@ -228,7 +229,7 @@ pub(super) fn admit_to_standby(
         }
         Ok(AnnotatedPlan { plan, .. }) => !matches!(plan, Plan::Ddl(_) | Plan::Steps(_)),
         // The catalog lacks a table while it is being created again.
-        Err(PlanObstacle::Refused(error)) => error.number == NO_SUCH_TABLE,
+        Err(PlanObstacle::Refused(error)) => error.number == er::NO_SUCH_TABLE,
         Err(_) => false,
     };
 

@@ -1,7 +1,7 @@
 //! Connects a session to statement rules, limits, routing hints and the SQL audit.
 
 use crate::{
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::{Executor, diagnostics::Level},
     session::Session,
 };
@@ -9,7 +9,7 @@ use shardline_audit::{Actor, AuditedStatement, Outcome};
 use shardline_backend::config::ReadFrom;
 use shardline_governor::StatementFacts;
 use shardline_meta_client::{ProposeError, RejectionKind};
-use shardline_model::catalog::Catalog;
+use shardline_model::{catalog::Catalog, er};
 use shardline_policy::{Policy, SlowSqlPolicy, StatementClass, StatementTimePolicy};
 use shardline_router::{
     digest::Digest,
@@ -135,7 +135,7 @@ pub(super) fn read_from_replica(exec: &mut Executor) {
 #[cold]
 pub(super) fn check_plan(exec: &mut Executor, plan: &Plan) -> Result<(), SqlError> {
     for warning in exec.governed.warnings() {
-        exec.diagnostics.push(Level::Warning, number::RULE_WARNING, warning.message.clone());
+        exec.diagnostics.push(Level::Warning, er::RULE_WARNING, warning.message.clone());
     }
     if plan.is_scatter() { exec.governed.check_scatter() } else { Ok(()) }
 }

@@ -4,10 +4,11 @@
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::{client::Restart, statement::Statement},
     session::{Session, statements::procedure::inner::last_error},
 };
+use shardline_model::er;
 use shardline_router::STACK_BYTES;
 use shardline_router::plan::{Plan, Single, StatementTraits};
 use shardline_wire::connection::Overflow;
@@ -104,10 +105,10 @@ impl Session {
             Err(Failure::Forwarded) => last_error(held.packets.clone()).map(|error| error.code),
             Ok(()) | Err(Failure::Client(_)) => None,
         };
-        if error == Some(number::QUERY_INTERRUPTED)
+        if error == Some(er::QUERY_INTERRUPTED)
             && !held.overflown
             && self.exec.registration.kill.state().is_none()
-            && !self.exec.diagnostics.has(number::INCOMPLETE_ROLLBACK)
+            && !self.exec.diagnostics.has(er::WARNING_NOT_COMPLETE_ROLLBACK)
             && (self.exec.transaction.is_open() || !was_open)
         {
             self.exec.shared.metrics.count_retry();
@@ -189,14 +190,14 @@ impl Session {
             let kill = &self.exec.registration.kill;
             let is_victim = kill.is_deadlock();
             let left_nothing = match &done {
-                _ if self.exec.diagnostics.has(number::INCOMPLETE_ROLLBACK) => false,
+                _ if self.exec.diagnostics.has(er::WARNING_NOT_COMPLETE_ROLLBACK) => false,
                 Err(Failure::Sql(error)) => {
                     // On MySQL a move waits for row locks, and can make a client the deadlock victim.
                     // On MariaDB it may write a row's copy after the statement's own snapshot.
                     error.is_retryable_rollback()
-                        || ([number::LOCK_DEADLOCK, number::CHECKREAD].contains(&error.number)
+                        || ([er::LOCK_DEADLOCK, er::CHECKREAD].contains(&error.number)
                             && error.is_from_server())
-                        || (is_victim && error.number == number::QUERY_INTERRUPTED)
+                        || (is_victim && error.number == er::QUERY_INTERRUPTED)
                 }
                 _ => false,
             };

@@ -18,6 +18,7 @@ use shardline_codec::built_in_functions::Resolution;
 use shardline_model::{
     catalog::Catalog,
     definer::{Definer, SqlSecurity},
+    er,
     function::FunctionDependencies,
     id::ShardId,
     sql::quote_qualified,
@@ -35,7 +36,15 @@ use shardline_router::{
 };
 
 /// The errors of `SHOW CREATE FUNCTION` after which no call of that name can succeed.
-pub(super) const NOT_CALLABLE: [u16; 7] = [1044, 1049, 1059, 1102, 1305, 1370, 1458];
+pub(super) const NOT_CALLABLE: [u16; 7] = [
+    er::DBACCESS_DENIED_ERROR,
+    er::BAD_DB_ERROR,
+    er::TOO_LONG_IDENT,
+    er::WRONG_DB_NAME,
+    er::SP_DOES_NOT_EXIST,
+    er::PROCACCESS_DENIED_ERROR,
+    er::SP_WRONG_NAME,
+];
 
 /// Who runs the views and functions of a statement.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -46,7 +46,7 @@ use super::{audit_log::AuditCategory, implicit_commit::commit_before};
 use crate::cluster::schema_change::unlogged_settings::{stopword_warning, time_zone_warning};
 use crate::{
     cluster::schema::{self, Definition, full_name, texts},
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::{
         Executor, Position,
         diagnostics::Level,
@@ -62,6 +62,7 @@ use shardline_ddl::{foreign_keys, sharding};
 use shardline_model::{
     catalog::Catalog,
     change::{Change, ChangeError},
+    er,
     id::{JobId, ShardId},
     sql::quote_identifier,
     table_definition::TableSharding,
@@ -201,7 +202,7 @@ impl Session {
                 affected_rows = u64::from(is_new || !self.exec.mode.is_mariadb());
                 self.change_schema(ddl, deadline).await?;
                 for problem in existing::register(&self.exec.shared, name, is_new).await {
-                    self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, problem);
+                    self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, problem);
                 }
             }
             DdlKind::AlterDatabase { name } => {
@@ -229,7 +230,7 @@ impl Session {
         let zone =
             time_zone_warning(&self.exec.state, self.exec.mode, &self.exec.catalog(), &ddl.kind);
         for warning in stopword_warning(&self.exec.state, &ddl.sql).into_iter().chain(zone) {
-            self.exec.diagnostics.push(Level::Warning, number::NOT_SUPPORTED, warning);
+            self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, warning);
         }
         self.exec.note_affected(affected_rows);
         let (warnings, session) =
@@ -357,10 +358,6 @@ async fn read_definition(
     schema::definition(texts(columns), texts(keys))
         .ok_or_else(|| SqlError::no_such_table(database, name).into())
 }
-
-/// Server error numbers for dropping an object that does not exist.
-const NO_DATABASE_TO_DROP: u16 = 1008;
-const NO_TABLE_TO_DROP: u16 = 1051;
 
 /// A table to be created.
 #[derive(Clone, Copy)]

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 use bytes::{BufMut, Bytes};
-use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_router::{
     load::{LineId, LineOwner, LineRouteError, LineSplitter, Load, LoadRows},
     plan::{AffectedRows, Plan, Write},
@@ -371,13 +371,13 @@ impl Session {
                 let Some(line) = loading.lines.next_line() else { break };
                 if !rows.write(&line, &charset, &mut sql) {
                     let text = format!("Row {} doesn't contain data for all columns", line.number);
-                    malformed.push((TOO_FEW, text));
+                    malformed.push((er::WARN_TOO_FEW_RECORDS, text));
                 } else if line.has_extra_fields() {
                     let text = format!(
                         "Row {} was truncated; it contained more data than there were input columns",
                         line.number
                     );
-                    malformed.push((TOO_MANY, text));
+                    malformed.push((er::WARN_TOO_MANY_RECORDS, text));
                 }
                 numbers.push(line.number);
             }
@@ -439,7 +439,3 @@ impl Session {
 /// Maximum rows, and approximate maximum bytes, per statement.
 const ROWS_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
-/// ER_WARN_TOO_FEW_RECORDS.
-const TOO_FEW: u16 = 1261;
-/// ER_WARN_TOO_MANY_RECORDS.
-const TOO_MANY: u16 = 1262;

@@ -16,11 +16,12 @@ pub(crate) mod subqueries;
 
 use crate::{
     cluster::memos::SchemaVersion,
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::{answer::Protocol, diagnostics::Level, statement::Statement},
     session::Session,
 };
 use frame::{Condition, Frame};
+use shardline_model::er;
 use shardline_programs::{
     frame,
     value::{TypedValue, Value},
@@ -125,7 +126,7 @@ impl Session {
                 Ok(()) => continue,
                 // InnoDB lets no handler inside a trigger or function catch this.
                 Err(ProcedureStepError::Raised(Condition { error, is_warning: false }))
-                    if error.number == number::LOCK_WAIT_TIMEOUT
+                    if error.number == er::LOCK_WAIT_TIMEOUT
                         && self.exec.transaction.is_in_substatement() =>
                 {
                     return Err(error.into());
@@ -255,7 +256,7 @@ impl Session {
     /// Raises the last statement's last warning, if any, as a condition.
     fn warned(&self) -> Result<(), ProcedureStepError> {
         let Some((number, message)) = self.exec.diagnostics.last_warning() else { return Ok(()) };
-        let state = if number == NO_DATA { b"02000" } else { b"01000" };
+        let state = if number == er::SP_FETCH_NO_DATA { b"02000" } else { b"01000" };
         let error = SqlError::from_server(number, *state, message.to_vec());
         Err(ProcedureStepError::Raised(Condition { error, is_warning: true }))
     }
@@ -300,7 +301,7 @@ impl Session {
             self.exec.values.found_rows = found.into();
         }
         let Some(row) = rows.rows.pop() else {
-            self.exec.diagnostics.push(Level::Warning, NO_DATA, NO_DATA_TEXT);
+            self.exec.diagnostics.push(Level::Warning, er::SP_FETCH_NO_DATA, NO_DATA_TEXT);
             return self.warned();
         };
         self.affected += 1;
@@ -558,10 +559,8 @@ impl Session {
 
     /// Whether the error comes from KILL, which no handler may catch.
     fn is_interrupted(&self, error: &SqlError) -> bool {
-        error.number == number::QUERY_INTERRUPTED && self.exec.registration.kill.state().is_some()
+        error.number == er::QUERY_INTERRUPTED && self.exec.registration.kill.state().is_some()
     }
 }
 
-/// ER_SP_FETCH_NO_DATA and its message.
-const NO_DATA: u16 = 1329;
 const NO_DATA_TEXT: &str = "No data - zero rows fetched, selected, or processed";

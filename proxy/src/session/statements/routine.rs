@@ -13,7 +13,7 @@ use crate::{
 use shardline_ddl::spec::SchemaChangeSpec;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::details::DETAILS_VERSION;
-use shardline_model::{function::FunctionDependencies, id::Epoch, sql::quote_qualified};
+use shardline_model::{er, function::FunctionDependencies, id::Epoch, sql::quote_qualified};
 use shardline_router::{
     call_dependencies,
     definer::Clauses,
@@ -24,8 +24,6 @@ use std::time::{Duration, Instant};
 
 /// How long to wait for all proxies to learn of a function.
 const FOLLOW_MAX: Duration = Duration::from_secs(30);
-/// ER_NO_SUCH_USER: the server has no account with the definer's name.
-const NO_SUCH_DEFINER: u16 = 1449;
 const PAUSE: Duration = Duration::from_millis(5);
 
 fn full(name: &TableName) -> String {
@@ -82,7 +80,7 @@ impl Session {
                     return self.create_function((name, &found), uses, wanted, may_stay).await;
                 }
                 let is_applied = program::apply(&mut self.exec, wanted).await?;
-                self.exec.diagnostics.remove(NO_SUCH_DEFINER);
+                self.exec.diagnostics.remove(er::NO_SUCH_USER);
                 Ok(is_applied)
             }
             RoutineStatement::Drop { if_exists, .. } => {

@@ -6,7 +6,6 @@ use crate::{
     error::{
         SqlError,
         failure::{BackendFailure, Failure},
-        number::NOT_SUPPORTED,
     },
     execute::{
         diagnostics::Level,
@@ -19,6 +18,7 @@ use crate::{
     },
 };
 use shardline_backend::{config::ReadFrom, state::SqlLiteral};
+use shardline_model::er;
 use shardline_router::{lexer::SqlMode, plan::Assignment, template::TIME_VARIABLES};
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ impl Session {
                 if boolean(value) == Some(false) {
                     let text = "sql_log_bin stays ON: distributed transactions and replicas need \
                          complete binlogs";
-                    self.exec.diagnostics.push(Level::Note, NOT_SUPPORTED, text);
+                    self.exec.diagnostics.push(Level::Note, er::NOT_SUPPORTED_YET, text);
                 }
                 Ok(())
             }
@@ -212,7 +212,7 @@ impl Session {
                 ("insert_id" | "sql_auto_is_null", _) => {
                     let text =
                         format!("{name} does not apply to the ids of sharded and broadcast tables");
-                    self.exec.diagnostics.push(Level::Warning, NOT_SUPPORTED, text);
+                    self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, text);
                 }
                 _ => {}
             }

@@ -17,7 +17,7 @@ use crate::{
 use shardline_backend::{TextLimits, TextResult};
 use shardline_ddl::{row_id, unique};
 use shardline_model::{
-    catalog::Catalog, id::ShardId, privileges::Privileges, sql::quote_identifier,
+    catalog::Catalog, er, id::ShardId, privileges::Privileges, sql::quote_identifier,
 };
 use shardline_router::{
     clause,
@@ -40,7 +40,7 @@ use std::sync::{
 /// Pattern of the status variables that hold a position in one shard's binlog.
 const ONE_SHARDS_PLACE: &str = "binlog\\_snapshot\\_%";
 /// ER_UNKNOWN_ERROR, for warnings that have no error number of their own.
-const LEFT_OUT: u16 = 1105;
+const LEFT_OUT: u16 = er::UNKNOWN_ERROR;
 /// Maximum characters of a statement in SHOW PROCESSLIST without FULL.
 const INFO_CHARS_MAX: usize = 100;
 

@@ -16,6 +16,7 @@ use crate::{
 use shardline_model::details::TableDetails;
 use shardline_model::{
     catalog::{Table, TableKind},
+    er,
     id::{ShardId, TableId},
 };
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
@@ -24,7 +25,7 @@ use shardline_wire::OkPacket;
 use std::{sync::Arc, time::Instant};
 
 /// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
-const ABSENT: [u16; 2] = [1049, 1146];
+const ABSENT: [u16; 2] = [er::BAD_DB_ERROR, er::NO_SUCH_TABLE];
 
 impl Session {
     /// CREATE TEMPORARY TABLE and DROP TEMPORARY TABLE.

@@ -18,6 +18,7 @@ use shardline_backend::state::Names;
 use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_model::{
     catalog::{Catalog, TableKind},
+    er,
     id::ShardId,
     sql::{quote_identifier, quote_string},
     swap::{Swap, SwapStep},
@@ -42,9 +43,9 @@ const UNRECORDED: &str =
     "FROM information_schema.triggers WHERE LOCATE('{mark}', action_statement) = 0";
 const RECREATE: &str =
     "drop the trigger, and create it again through Shardline at cluster version 4";
-const TRIGGER_ON_TEMPORARY_TABLE: u16 = 1361;
 /// ER_REFERENCED_TRG_DOES_NOT_EXIST, on MariaDB and on MySQL.
-const NO_REFERENCED_TRIGGER: [u16; 2] = [4031, 3011];
+const NO_REFERENCED_TRIGGER: [u16; 2] =
+    [er::REFERENCED_TRG_DOES_NOT_EXIST, er::MYSQL_REFERENCED_TRG_DOES_NOT_EXIST];
 
 /// The table that has a trigger of this name in the catalog.
 fn table_of(catalog: &Catalog, name: &TableName) -> Option<TableName> {
@@ -74,9 +75,12 @@ impl Session {
                         "Trigger's '{}' is a view, temporary table or sequence",
                         table.table
                     );
-                    return Err(
-                        SqlError::of_program(TRIGGER_ON_TEMPORARY_TABLE, b"HY000", &text).into()
-                    );
+                    return Err(SqlError::of_program(
+                        er::TRG_ON_VIEW_OR_TEMP_TABLE,
+                        b"HY000",
+                        &text,
+                    )
+                    .into());
                 }
                 TriggerStatement::Create { table, .. } => {
                     check(&self.exec.catalog(), statement, self.exec.mode)?;

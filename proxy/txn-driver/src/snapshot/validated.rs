@@ -11,7 +11,7 @@ use crate::{
 use bytes::Bytes;
 use futures_util::future::join_all;
 use shardline_backend::{BackendError, PooledConnection, TextLimits};
-use shardline_model::id::ShardId;
+use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     lock_key::LockCheck,
     snapshots::{Branches, ClusterTxnRows, ShardTxnRows, judge},
@@ -26,7 +26,7 @@ use std::{
 /// How long to wait for the compensation of aborted transactions not known to be stuck.
 const COMPENSATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Errors of a shard without the `_shardline` tables, which never had a distributed transaction.
-const NO_TABLES: [u16; 2] = [1146, 1049];
+const NO_TABLES: [u16; 2] = [er::NO_SUCH_TABLE, er::BAD_DB_ERROR];
 
 /// Why snapshots could not be opened.
 #[derive(Debug)]

@@ -8,7 +8,10 @@ use crate::{
     Query, ReadError,
     query::{Row, bytes, text},
 };
-use shardline_model::sql::{quote_identifier, quote_qualified};
+use shardline_model::{
+    er,
+    sql::{quote_identifier, quote_qualified},
+};
 use shardline_mysql::connection::{Connection, Error};
 use shardline_syntax::ddl::set_default;
 use std::ops::Range;
@@ -106,7 +109,6 @@ async fn differs_in_copy(
     expression: &str,
     stored: Option<&[u8]>,
 ) -> Result<bool, Error> {
-    const INVALID_DEFAULT: u16 = 1067;
     let collation = text(row, 2);
     let collate = if collation.is_empty() { collation } else { format!("COLLATE {collation}") };
     let null = if bytes(row, 3) == b"YES" { "NULL" } else { "NOT NULL" };
@@ -116,7 +118,7 @@ async fn differs_in_copy(
         text(row, 1)
     );
     match connection.one(&create).await {
-        Err(Error::Refused(error)) if error.code == INVALID_DEFAULT => return Ok(true),
+        Err(Error::Refused(error)) if error.code == er::INVALID_DEFAULT => return Ok(true),
         created => created?,
     };
     let fresh = connection.stored_defaults(PROBE).await?.pop().and_then(|it| it.1);

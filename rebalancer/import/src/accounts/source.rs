@@ -4,16 +4,16 @@ use super::{
     grants::{Grants, SourceName},
     patterns::{PatternOrder, matches_no_client, precedes},
 };
-use crate::{definers::NO_SUCH_GRANT, dialect, error::Result, server::Server};
+use crate::{dialect, error::Result, server::Server};
 use data_encoding::{BASE64_NOPAD, HEXUPPER_PERMISSIVE};
 use shardline_binlog::Family;
-use shardline_model::{account::ANY_HOST, catalog::User, pattern, roles::Requirement};
+use shardline_model::{account::ANY_HOST, catalog::User, er, pattern, roles::Requirement};
 use shardline_router::{cursor::Cursor, utf8_literal};
 use shardline_wire::auth::Sha2Verifier;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The errors of `SHOW CREATE USER` for an account that has just been dropped.
-const DROPPED: [u16; 2] = [1133, 1396];
+const DROPPED: [u16; 2] = [er::PASSWORD_NO_MATCH, er::CANNOT_USER];
 
 /// What was read.
 #[derive(Default)]
@@ -66,7 +66,7 @@ pub(super) async fn read(
         }
         let mut account = name.clone();
         let mut shown = show_grants(server, &account).await;
-        if shown.as_ref().is_err_and(|it| it.code() == Some(NO_SUCH_GRANT))
+        if shown.as_ref().is_err_and(|it| it.code() == Some(er::NONEXISTING_GRANT))
             && definers.contains(&name)
             && !all.logins.contains_key(&name)
             && let Some(matching) = matching_account(server, &name).await?
@@ -88,7 +88,9 @@ pub(super) async fn read(
                 names.extend(grants.roles.keys().cloned());
                 all.grants.insert(name, grants);
             }
-            Err(error) if error.code() == Some(NO_SUCH_GRANT) => drop(all.logins.remove(&name)),
+            Err(error) if error.code() == Some(er::NONEXISTING_GRANT) => {
+                drop(all.logins.remove(&name))
+            }
             Err(error) if error.is_rejection() && !all.logins.contains_key(&name) => {
                 all.unreadable.insert(name);
             }

@@ -11,16 +11,25 @@ use crate::{
     writer,
 };
 use shardline_codec::other_family::lost_properties;
-use shardline_model::{import::Side, schema::SchemaObject};
+use shardline_model::{er, import::Side, schema::SchemaObject};
 use shardline_replicate::{key::Key, verify::has_same_foreign_keys};
 use shardline_syntax::ddl::ShownTable;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The errors for a foreign key that does not match its parent's columns or keys.
-const MISMATCHED_KEY: [u16; 8] = [1005, 1215, 1822, 1824, 1825, 3734, 3780, 6125];
+const MISMATCHED_KEY: [u16; 8] = [
+    er::CANT_CREATE_TABLE,
+    er::CANNOT_ADD_FOREIGN,
+    er::FK_NO_INDEX_PARENT,
+    er::FK_CANNOT_OPEN_PARENT,
+    er::FK_INCORRECT_OPTION,
+    er::FK_NO_COLUMN_PARENT,
+    er::FK_INCOMPATIBLE_COLUMNS,
+    er::FK_NO_UNIQUE_INDEX_PARENT,
+];
 
 /// The errors for a constraint's name that another table has. MariaDB reports 1005.
-const DUPLICATE_NAME: [u16; 2] = [1826, 3822];
+const DUPLICATE_NAME: [u16; 2] = [er::FK_DUP_NAME, er::CHECK_CONSTRAINT_DUP_NAME];
 
 /// How often a definition is read while other schema changes begin.
 const READS_MAX: usize = 10;

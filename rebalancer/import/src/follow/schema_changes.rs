@@ -13,7 +13,7 @@ use crate::{
     tracker::Tracker,
 };
 use shardline_binlog::control::Query;
-use shardline_model::{binlog::incident_prefix, import::Side};
+use shardline_model::{binlog::incident_prefix, er, import::Side};
 use shardline_replicate::logged;
 use shardline_syntax::ddl::ShownTable;
 use std::time::Duration;
@@ -22,7 +22,15 @@ use xxhash_rust::xxh3::xxh3_64;
 /// How often rows that do not match a table's definition make it be copied again.
 const MISMATCHES_MAX: u32 = 3;
 /// A schema change that is repeated finds its object, column or key present or absent.
-const ALREADY_DONE: [u16; 7] = [1050, 1060, 1061, 1068, 1091, 1146, 1826];
+const ALREADY_DONE: [u16; 7] = [
+    er::TABLE_EXISTS_ERROR,
+    er::DUP_FIELDNAME,
+    er::DUP_KEYNAME,
+    er::MULTIPLE_PRI_KEY,
+    er::CANT_DROP_FIELD_OR_KEY,
+    er::NO_SUCH_TABLE,
+    er::FK_DUP_NAME,
+];
 /// How long a schema change may take on the target.
 const SCHEMA_CHANGE_MAX: Duration = Duration::from_secs(7 * 86_400);
 

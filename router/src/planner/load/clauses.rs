@@ -9,11 +9,8 @@ use crate::{
     parse::Pieces,
     plan::Refusal,
 };
-use shardline_model::key::Literal;
+use shardline_model::{er, key::Literal};
 use std::ops::Range;
-
-/// ER_WRONG_FIELD_TERMINATORS.
-const WRONG_SEPARATOR: u16 = 1083;
 
 /// The destination of a field: a column or a user variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -230,7 +227,7 @@ impl Reader<'_, '_> {
 
 fn wrong_separator(reason: &str) -> Refusal {
     Refusal::new(
-        WRONG_SEPARATOR,
+        er::WRONG_FIELD_TERMINATORS,
         format!("Field separator argument is not what is expected: {reason}"),
         "FIELDS TERMINATED BY ',' ENCLOSED BY '\"' LINES TERMINATED BY '\\n'",
     )

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use shardline_codec::{Query, Row};
 use shardline_ddl::index_table::PAGE;
 use shardline_model::{
+    er,
     id::ShardId,
     schema::{SchemaChange, SchemaFill},
 };
@@ -22,7 +23,6 @@ use shardline_replicate::{
     copy::ChunkCopy,
     key::{KeyColumns, KeyRange},
 };
-use shardline_txn_driver::control::DUPLICATE;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The backfill of one index from one shard.
@@ -64,13 +64,13 @@ async fn write(
     }
     let insert = format!("{}{}", fill.insert, values.join(","));
     match target.execute(&insert).await {
-        Err((_, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {}
+        Err((_, ShardFailure::ServerError(error))) if error.number == er::DUP_ENTRY => {}
         inserted => return inserted.map(drop),
     }
     // Clients or an earlier attempt have added some of them.
     target.execute(&format!("{}{}", fill.delete, conditions.join(" OR "))).await?;
     match target.execute(&insert).await {
-        Err((shard, ShardFailure::ServerError(error))) if error.number == DUPLICATE => {
+        Err((shard, ShardFailure::ServerError(error))) if error.number == er::DUP_ENTRY => {
             Err((shard, ShardFailure::ServerError(error.for_key(&fill.key))))
         }
         inserted => inserted.map(drop),

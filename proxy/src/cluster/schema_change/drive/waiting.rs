@@ -9,11 +9,12 @@ use crate::{
         in_doubt, log, row_probe, shard_add,
         shards::{self, Locks},
     },
-    error::{SqlError, number},
+    error::SqlError,
 };
 use shardline_model::{
     catalog::Catalog,
     change::Change,
+    er,
     id::{Epoch, ShardId},
     recycle::RecycleChange,
     schema::{ApplyDetection, SchemaChange, SchemaEnd, SchemaObject, SchemaStage},
@@ -215,7 +216,7 @@ impl SchemaChangeDriver {
         let makes = change.work.changes.iter().find_map(made)?;
         let replaces =
             change.work.changes.iter().any(|one| matches!(one, Change::DropTable { .. }));
-        let registers = change.work.told == ApplyDetection::Again(vec![number::TABLE_EXISTS]);
+        let registers = change.work.told == ApplyDetection::Again(vec![er::TABLE_EXISTS_ERROR]);
         if change.objects.len() != 1 || replaces || registers {
             return None;
         }

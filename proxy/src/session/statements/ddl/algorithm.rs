@@ -3,7 +3,7 @@
 use super::dry_run::{copy, in_own_schema, make_copy, not_found, run_ddl};
 use crate::{error::failure::Failure, execute::Executor};
 use shardline_ddl::retarget::retarget;
-use shardline_model::{catalog::Catalog, shadow::Algorithm};
+use shardline_model::{catalog::Catalog, er, shadow::Algorithm};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     plan::TableName,
@@ -11,7 +11,8 @@ use shardline_router::{
 use shardline_syntax::ddl::{AlterTable, splice};
 
 /// The errors for an unsupported ALGORITHM, without and with a reason.
-const NEEDS_COPY: [u16; 2] = [1845, 1846];
+const NEEDS_COPY: [u16; 2] =
+    [er::ALTER_OPERATION_NOT_SUPPORTED, er::ALTER_OPERATION_NOT_SUPPORTED_REASON];
 
 /// Tries the statement, which keeps the table's name, in place on an empty copy.
 pub(super) async fn of_server(

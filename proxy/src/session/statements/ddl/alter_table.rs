@@ -18,7 +18,7 @@ use crate::{
         schema::{Definition, full_name, name_of, texts},
         table_cache,
     },
-    error::{SqlError, failure::Failure, number::NOT_SUPPORTED},
+    error::{SqlError, failure::Failure},
     execute::Executor,
     session::pipeline::server_checks::checks_foreign_keys,
 };
@@ -35,6 +35,7 @@ use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     change::Change,
     details::ForeignKey,
+    er,
     global_index::GlobalIndex,
     key::KeyType,
     sql::quote_identifier,
@@ -165,7 +166,9 @@ pub(super) async fn prepare(
         SchemaChangeSpec { back, user_variables, is_inexact, ..of_table(table, Some(old.id), sql) };
     let alteration = Alteration { changes, sql_mode, until };
     match complete(exec, &alteration, wanted, (definition, keys, difference.only_speed)).await {
-        Err(Failure::Sql(refusal)) if refusal.number == NOT_SUPPORTED && until.is_none() => {
+        Err(Failure::Sql(refusal))
+            if refusal.number == er::NOT_SUPPORTED_YET && until.is_none() =>
+        {
             // No reshard could move such a table back.
             let is_movable = after.has_engine("InnoDB") && !after.is_versioned();
             let Some([from, to]) = changes.sharding_clauses().filter(|_| is_movable) else {

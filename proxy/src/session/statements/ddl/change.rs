@@ -20,7 +20,7 @@ pub(super) use shardline_ddl::spec::{SchemaChangeSpec, object};
 use shardline_ddl::{logged, spec::RowCheck};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    binlog::Logged, catalog::Catalog, change::Change, details::DetailsChange, id::JobId,
+    binlog::Logged, catalog::Catalog, change::Change, details::DetailsChange, er, id::JobId,
     moves::DesiredState, schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
 };
 use shardline_router::{
@@ -378,7 +378,7 @@ impl Session {
             let (database, name) = (table.database.clone(), table.table.clone());
             let sql = format!("DROP TABLE {}", full_name(table));
             let mut wanted = SchemaChangeSpec {
-                told: ApplyDetection::Again(vec![super::NO_TABLE_TO_DROP]),
+                told: ApplyDetection::Again(vec![er::BAD_TABLE_ERROR]),
                 changes: vec![Change::DropTable { database, name }],
                 logged: logged::of_table(table, &sql),
                 ..prepare::of_table(table, Some(found), sql.as_bytes())
@@ -534,4 +534,5 @@ pub(super) async fn apply_prerequisite(
 }
 
 /// Server error numbers for a table that a foreign key references.
-const REFERRED_TO: [u16; 3] = [1217, 1451, 3730];
+const REFERRED_TO: [u16; 3] =
+    [er::ROW_IS_REFERENCED, er::ROW_IS_REFERENCED_2, er::FK_CANNOT_DROP_PARENT];

@@ -17,11 +17,11 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     details::DetailsChange,
+    er,
     schema::SchemaObject,
     table_definition::{ColocateWith, TableSharding},
     version::Requires,
 };
-use shardline_router::refusal::NO_SUCH_TABLE;
 use shardline_syntax::ddl::ShownTable;
 
 pub(super) async fn prepare(
@@ -108,7 +108,7 @@ pub(super) async fn prepare(
             "Table '{}.{}' does not exist; COLOCATE applies once it is created",
             other.database, other.table
         );
-        exec.diagnostics.push(Level::Note, NO_SUCH_TABLE, text);
+        exec.diagnostics.push(Level::Note, er::NO_SUCH_TABLE, text);
         let (database, name) = (table.database.clone(), table.table.clone());
         made.changes.push(Change::ChangeDetails(
             Requires,

@@ -9,7 +9,7 @@ use crate::{
         exact_definition::correct_on_shard,
         schema::{self, Definition, TextRow, full_name, texts},
     },
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
 };
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
 use shardline_ddl::inherited_collation::without_inherited_collations;
@@ -18,6 +18,7 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     definer::{Definer, SqlSecurity},
+    er,
     id::ShardId,
     reserved_names::{is_index_table, is_staged},
     schema::ApplyDetection,
@@ -200,7 +201,7 @@ async fn register_one(
     };
     let wanted = SchemaChangeSpec {
         back: Some(NOTHING.into()),
-        told: ApplyDetection::Again(vec![number::TABLE_EXISTS]),
+        told: ApplyDetection::Again(vec![er::TABLE_EXISTS_ERROR]),
         changes: vec![change],
         logged: Some(Logged::incident(
             &name.database,

@@ -7,14 +7,12 @@ use super::dry_run::{self, AlterDryRun};
 use crate::{cluster::schema::full_name, error::failure::Failure, execute::Executor};
 use shardline_backend::state::Names;
 use shardline_ddl::clauses::AlterClauses;
-use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_identifier};
+use shardline_model::{catalog::Catalog, er, id::ShardId, sql::quote_identifier};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind},
     plan::TableName,
 };
 use shardline_syntax::ddl::{AlterSpec, AlterTable, Key, ShownTable, splice};
-
-const INDEX_NEEDED: u16 = 1553;
 
 /// Returns the statement with the first shard's outcome spelled out, and its dry run.
 pub(super) async fn dry_run_alter(
@@ -50,7 +48,7 @@ pub(super) async fn dry_run_alter(
         return Ok((sql, tried));
     };
     match dry_run::dry_run_alter(exec, catalog, shard, names, &exact).await {
-        Err(Failure::Sql(error)) if error.number == INDEX_NEEDED => {
+        Err(Failure::Sql(error)) if error.number == er::DROP_INDEX_FK => {
             let tried = dry_run::dry_run_alter(exec, catalog, shard, names, &all_kept).await?;
             Ok((all_kept, tried))
         }

@@ -18,6 +18,7 @@ use shardline_model::{
     catalog::{Column, Table},
     change::Change,
     details::{Constraints, DetailsChange},
+    er,
     moves::DesiredState,
     shadow::{Shadow, Version},
     swap::INTERNAL_DATABASE,
@@ -28,8 +29,6 @@ use shardline_syntax::ddl::{AttributeKind, Element};
 
 /// A server rebuilds this many rows in about the time of a cutover.
 const SMALL_ROWS_MAX: u64 = 10_000;
-/// ER_ALTER_OPERATION_NOT_SUPPORTED_REASON.
-const NOT_ONLINE: u16 = 1846;
 
 /// An ALTER TABLE that has passed its dry run.
 pub(super) struct Alteration<'a> {
@@ -200,10 +199,15 @@ impl Alteration<'_> {
                 "{asked} is not supported. Reason: the table cannot be copied online, because \
                  {reason}. Try LOCK=EXCLUSIVE without ASYNC"
             );
-            return Err(SqlError::from_server(NOT_ONLINE, *b"0A000", text.into_bytes()).into());
+            return Err(SqlError::from_server(
+                er::ALTER_OPERATION_NOT_SUPPORTED_REASON,
+                *b"0A000",
+                text.into_bytes(),
+            )
+            .into());
         }
         let text = format!("The table is blocked during this change, because {reason}");
-        exec.diagnostics.push(Level::Note, NOT_ONLINE, text);
+        exec.diagnostics.push(Level::Note, er::ALTER_OPERATION_NOT_SUPPORTED_REASON, text);
         Ok(())
     }
 

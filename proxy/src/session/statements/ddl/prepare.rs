@@ -18,6 +18,7 @@ pub(super) use shardline_ddl::spec::{of_objects, of_table, restarted};
 use shardline_model::{
     catalog::{Catalog, Database},
     change::Change,
+    er,
     id::{ShardId, TableId},
     schema::{ApplyDetection, SchemaObject},
     sql::quote_identifier,
@@ -106,7 +107,7 @@ pub(super) async fn prepared(
             }
             SchemaChangeSpec {
                 tables: found.tables.values().map(|table| table.id).collect(),
-                told: ApplyDetection::Again(vec![super::NO_DATABASE_TO_DROP]),
+                told: ApplyDetection::Again(vec![er::DB_DROP_EXISTS]),
                 changes: vec![Change::DropDatabase { name: name.clone() }],
                 ..of_database(name, sql)
             }

@@ -10,6 +10,7 @@ use futures_util::future::try_join_all;
 use shardline_ddl::spec::{SchemaChangeSpec, full_name, object, of_objects};
 use shardline_model::{
     catalog::Catalog,
+    er,
     function::fold_name,
     schema::{ApplyDetection, SchemaObject},
 };
@@ -17,10 +18,6 @@ use shardline_router::plan::TableName;
 
 pub(crate) const TRIGGER: &str = "TRIGGER";
 const FUNCTION: &str = "FUNCTION";
-const ROUTINE_EXISTS: u16 = 1304;
-const NO_SUCH_ROUTINE: u16 = 1305;
-const TRIGGER_EXISTS: u16 = 1359;
-const NO_SUCH_TRIGGER: u16 = 1360;
 
 /// A routine or a trigger, as the shards have it.
 #[derive(PartialEq)]
@@ -80,10 +77,12 @@ impl<'a> Program<'a> {
     fn exists_error(&self) -> SqlError {
         let (kind, TableName { database, table: name }) = (self.kind, self.name);
         let (number, state, text) = match kind {
-            TRIGGER => {
-                (TRIGGER_EXISTS, b"HY000", format!("Trigger '{database}.{name}' already exists"))
-            }
-            _ => (ROUTINE_EXISTS, b"42000", format!("{kind} {name} already exists")),
+            TRIGGER => (
+                er::TRG_ALREADY_EXISTS,
+                b"HY000",
+                format!("Trigger '{database}.{name}' already exists"),
+            ),
+            _ => (er::SP_ALREADY_EXISTS, b"42000", format!("{kind} {name} already exists")),
         };
         SqlError::from_server(number, *state, text.into_bytes())
     }
@@ -91,8 +90,12 @@ impl<'a> Program<'a> {
     pub(crate) fn missing_error(&self) -> SqlError {
         let (kind, TableName { database, table: name }) = (self.kind, self.name);
         let (number, state, text) = match kind {
-            TRIGGER => (NO_SUCH_TRIGGER, b"HY000", "Trigger does not exist".to_owned()),
-            _ => (NO_SUCH_ROUTINE, b"42000", format!("{kind} {database}.{name} does not exist")),
+            TRIGGER => (er::TRG_DOES_NOT_EXIST, b"HY000", "Trigger does not exist".to_owned()),
+            _ => (
+                er::SP_DOES_NOT_EXIST,
+                b"42000",
+                format!("{kind} {database}.{name} does not exist"),
+            ),
         };
         SqlError::from_server(number, *state, text.into_bytes())
     }

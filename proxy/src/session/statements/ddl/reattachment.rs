@@ -15,6 +15,7 @@ use shardline_backend::state::Names;
 use shardline_ddl::recycle::StoredTable;
 use shardline_model::{
     catalog::{Catalog, Table},
+    er,
     sql::quote_identifier,
     swap::dry_run::{references, rejected_key},
 };
@@ -22,7 +23,7 @@ use shardline_syntax::{ddl::ShownTable, trigger::missing_columns};
 use std::collections::BTreeSet;
 
 /// The errors for too many columns and too large a row.
-const NO_ROOM: [u16; 3] = [1005, 1117, 1118];
+const NO_ROOM: [u16; 3] = [er::CANT_CREATE_TABLE, er::TOO_MANY_FIELDS, er::TOO_BIG_ROWSIZE];
 
 /// Describes a foreign key from or to the table that no longer fits its parent.
 pub(super) async fn broken_key(

@@ -22,6 +22,7 @@ use shardline_ddl::{
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
+    er,
     id::ShardId,
     schema::ApplyDetection,
     server_errors::is_transient,
@@ -31,9 +32,6 @@ use shardline_router::{plan::TableName, utf8_literal};
 use shardline_syntax::ddl::ShownTable;
 use shardline_txn_driver::control::ControlError;
 use std::sync::Arc;
-
-/// The number of a note that no server gives.
-const UNKNOWN_ERROR: u16 = 1105;
 
 fn unreachable(catalog: &Catalog, shard: ShardId, error: &ControlError) -> SqlError {
     SqlError::shard_unreachable(&catalog.shard_name(shard), &error.to_string())
@@ -98,7 +96,7 @@ pub(super) async fn keep_rows(
             key.or(Box::pin(reattachment::unfit_stand_in(exec, table, &stored)).await?)
         {
             exec.push_note(
-                UNKNOWN_ERROR,
+                er::UNKNOWN_ERROR,
                 format!("The rows bypass the recycle bin, because {reason}"),
             );
             return Ok(());

@@ -9,13 +9,11 @@ use crate::{
 use shardline_ddl::{key_changes::KeyChanges, spec::SchemaChangeSpec};
 use shardline_model::{
     catalog::Column,
+    er,
     replay::{self, UNLOGGED_VARIABLES},
     session_defaults::VECTOR_DEFAULTS,
 };
 use shardline_syntax::ddl::AttributeKind;
-
-/// ER_BINLOG_UNSAFE_SYSTEM_FUNCTION, with which MySQL itself rejects such a column.
-const UNSAFE_FOR_REPLICAS: u16 = 1674;
 
 /// Returns true if nothing replays the binary logs, and keeps later replicas from doing so.
 pub(super) async fn try_forbid_replay(shared: &Shared) -> bool {
@@ -42,7 +40,7 @@ pub(super) async fn forbid_replay(
          and the table cannot be copied instead, because {reason}; add a plain column, fill it \
          with UPDATE, then MODIFY it"
     );
-    Err(SqlError::from_server(UNSAFE_FOR_REPLICAS, *b"HY000", text.into_bytes()))
+    Err(SqlError::from_server(er::BINLOG_UNSAFE_SYSTEM_FUNCTION, *b"HY000", text.into_bytes()))
 }
 
 /// Refuses a `definition` with a vector index that may have taken an option from the session.

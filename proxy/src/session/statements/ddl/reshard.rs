@@ -13,6 +13,7 @@ use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
+    er,
     id::{JobId, ShardId},
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, StopPoint, Throttle},
     table_definition::TableSharding,
@@ -37,8 +38,6 @@ const INLINE_MAX: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum attempts of a job update that loses a race.
 const ATTEMPTS: u32 = 20;
-/// Error number of the note that reports the job id.
-const NOTE: u16 = 9103;
 
 /// A request to reshard a table.
 #[derive(Clone, Copy)]
@@ -177,7 +176,7 @@ pub(super) async fn wait_for_reshard(
 
 /// Adds a note with the id of the new job.
 pub(super) fn note_job(exec: &mut Executor, job: JobId, doing: &str) {
-    exec.diagnostics.push(Level::Note, NOTE, format!("job {job} is {doing} the table"));
+    exec.diagnostics.push(Level::Note, er::RESHARD_NOTE, format!("job {job} is {doing} the table"));
 }
 
 /// Creates a job and starts the reshard in it.

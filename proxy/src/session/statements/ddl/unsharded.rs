@@ -3,9 +3,10 @@
 
 use super::reshard::{self, ReshardSpec, Wait};
 use crate::{
-    error::{SqlError, failure::Failure, number::QUERY_INTERRUPTED},
+    error::{SqlError, failure::Failure},
     session::Session,
 };
+use shardline_model::er;
 use shardline_router::plan::{Ddl, ShardingClause, TableName};
 use std::time::Instant;
 
@@ -49,7 +50,7 @@ pub(super) async fn run(
     for _ in 0..ATTEMPTS_MAX {
         session.exec.registration.kill.rearm();
         sharded = distribute(session, back, deadline, Wait::ToEnd).await;
-        if !matches!(&sharded, Err(Failure::Sql(error)) if error.number == QUERY_INTERRUPTED) {
+        if !matches!(&sharded, Err(Failure::Sql(error)) if error.number == er::QUERY_INTERRUPTED) {
             break;
         }
     }

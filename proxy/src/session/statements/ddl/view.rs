@@ -12,7 +12,7 @@ use crate::{
         schema::{Definition, full_name, texts},
         schema_change::with_undo_collation,
     },
-    error::{SqlError, failure::Failure, number},
+    error::{SqlError, failure::Failure},
     execute::Executor,
     session::Session,
 };
@@ -20,6 +20,7 @@ use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
     definer::Definer,
+    er,
     schema::ApplyDetection,
     server_errors::is_transient,
     table_definition::{TableDefinition, TableSharding},
@@ -149,7 +150,7 @@ pub(super) async fn drop_views(
         (false, true) => {
             for name in missing {
                 let text = SqlError::unknown_view(&name).message;
-                session.exec.push_note(number::UNKNOWN_VIEW, text);
+                session.exec.push_note(er::UNKNOWN_VIEW, text);
             }
             Ok(())
         }

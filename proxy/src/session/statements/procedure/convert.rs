@@ -14,7 +14,7 @@ use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_base::chain;
 use shardline_merge::DECIMALS_NOT_FIXED;
-use shardline_model::{catalog::Column, id::ShardId, sql::quote_identifier};
+use shardline_model::{catalog::Column, er, id::ShardId, sql::quote_identifier};
 use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     coercible,
@@ -31,11 +31,6 @@ use shardline_wire::{
     value::{ColumnType, Layout},
 };
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The server error number for an unknown function.
-const NO_FUNCTION: u16 = 1305;
-/// The same for an account that may not execute it, such as an import's on its source.
-const FUNCTION_DENIED: u16 = 1370;
 
 /// A value with its column.
 #[derive(Clone, Debug)]
@@ -481,6 +476,7 @@ impl ProcedureStepError {
 
 /// Whether the error says that a shard lacks a conversion function.
 pub(super) fn lacks_conversion(error: &SqlError) -> bool {
-    [NO_FUNCTION, FUNCTION_DENIED].contains(&error.number)
+    // An account that may not execute it, such as an import's on its source, gets the second error.
+    [er::SP_DOES_NOT_EXIST, er::PROCACCESS_DENIED_ERROR].contains(&error.number)
         && error.message_text().contains(&format!("{OWN_SCHEMA}.{CONVERSIONS}"))
 }

@@ -1,7 +1,8 @@
 //! OPEN and FETCH. A cursor's rows are read when it is opened.
 
-use super::{NO_DATA, NO_DATA_TEXT, ProcedureStepError, frame::Frame};
+use super::{NO_DATA_TEXT, ProcedureStepError, frame::Frame};
 use crate::{error::SqlError, session::Session};
+use shardline_model::er;
 use shardline_router::procedure::{Instruction, Target};
 use shardline_wire::column::ColumnDefinition;
 
@@ -75,7 +76,7 @@ impl Session {
             return Err(SqlError::of_program(1328, b"HY000", text).into());
         }
         let Some(row) = rows.rows.pop() else {
-            return Err(SqlError::of_program(NO_DATA, b"02000", NO_DATA_TEXT).into());
+            return Err(SqlError::of_program(er::SP_FETCH_NO_DATA, b"02000", NO_DATA_TEXT).into());
         };
         let mut collations = frame.field_collations.get(&cursor).into_iter().flatten();
         let cells = self.typed_row(&rows.columns, &row).into_iter();

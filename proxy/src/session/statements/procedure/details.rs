@@ -11,7 +11,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
-use shardline_model::sql::quote_qualified;
+use shardline_model::{er, sql::quote_qualified};
 use shardline_programs::value::{Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{
     lexer::SqlMode,
@@ -25,7 +25,17 @@ use shardline_wire::{column::ColumnDefinition, value::ColumnType};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 /// The errors of an item that cannot stand in a subquery, such as a window function.
-const REWRITE_ERRORS: [u16; 9] = [1052, 1054, 1055, 1064, 1111, 1140, 1210, 1235, 3593];
+const REWRITE_ERRORS: [u16; 9] = [
+    er::NON_UNIQ_ERROR,
+    er::BAD_FIELD_ERROR,
+    er::WRONG_FIELD_WITH_GROUP,
+    er::PARSE_ERROR,
+    er::INVALID_GROUP_FUNC_USE,
+    er::MIX_OF_GROUP_FUNC_AND_FIELDS,
+    er::WRONG_ARGUMENTS,
+    er::NOT_SUPPORTED_YET,
+    er::WINDOW_INVALID_WINDOW_FUNC_USE,
+];
 
 /// Runs a query. Its JSON values are as [`shardline_model::sql::select_json`] returns them, and its
 /// ambiguous timestamps as [`Instant::encode`] does.
