@@ -1,14 +1,21 @@
 //! Random foreign keys, triggers and unique keys over random shardings. Every write must have the
-//! same effect as on one server, and none may be rejected.
+//! same effect as on one server, and none may be rejected. Column `x` of each table has a type of the
+//! hostile database, and the triggers and the writes have its SQL modes.
 //!
 //! `SHARDLINE_STATEMENTS` sets the number of writes. To study a failure, `SHARDLINE_FIRST_SCHEMA` skips
 //! schemas, `SHARDLINE_COMPARE=1` compares after every write, and `SHARDLINE_SHOWN` prints more of them.
 
 use super::pair::{Bench, Pair};
+use crate::copies::hostile::{
+    self,
+    columns::{self, Column},
+    compare::same_bytes,
+};
 use anyhow::{Context, Result, bail, ensure};
 use mysql_async::{Conn, prelude::Queryable};
 use shardline_tests::{
     random::{Random, number},
+    server::is_mysql,
     sql,
 };
 
@@ -19,17 +26,20 @@ const WRITES: u64 = 250;
 const VIOLATIONS: [u16; 6] = [1048, 1062, 1451, 1452, 1644, 1761];
 const ACTIONS: [&str; 5] = ["RESTRICT", "CASCADE", "CASCADE", "SET NULL", "NO ACTION"];
 const WORDS: [&str; 8] = ["'ab'", "'AB'", "'abc'", "'abd'", "'x'", "'y '", "'é'", "NULL"];
+/// The mode in which every default of the hostile database is valid.
+const LENIENT: &str = "SET sql_mode = 'ALLOW_INVALID_DATES'";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn foreign_keys_triggers_and_keys_behave_as_on_one_server() -> Result<()> {
     let (seed, count) = (number("SHARDLINE_SEED", 1), number("SHARDLINE_STATEMENTS", 1_000));
     let bench = Bench::start(3).await?;
+    let texts = columns::texts(&mut bench.plain.connect().await?, &mut Random::new(seed)).await?;
     let mut succeeded = 0;
     for round in number("SHARDLINE_FIRST_SCHEMA", 0)..count.div_ceil(WRITES) {
         let mut run = Run { pair: bench.nth_pair(round).await?, log: Vec::new(), succeeded: 0 };
-        let done = run.schema(&mut Random::part(seed, round), round).await;
+        let done = run.schema(&mut Random::part(seed, round), round, &texts).await;
         let shown = |statement: &&String| {
-            !statement.starts_with("CREATE") && !statement.starts_with("ALTER")
+            !["CREATE", "ALTER", "SET"].iter().any(|it| statement.starts_with(it))
         };
         let old = run
             .log
@@ -62,12 +72,15 @@ struct Run {
 }
 
 impl Run {
-    async fn schema(&mut self, random: &mut Random, round: u64) -> Result<()> {
+    async fn schema(&mut self, random: &mut Random, round: u64, texts: &[Column]) -> Result<()> {
         let database = format!("keys{round}");
         self.pair
             .both(&[&format!("CREATE DATABASE {database}"), &format!("USE {database}")])
             .await?;
-        let (definitions, later) = schema(random);
+        let types = columns::types(random, !is_mysql());
+        let is_text = random.percent(15);
+        let x = random.pick(if is_text { texts } else { &types });
+        let (definitions, later) = schema(random, x);
         for statement in &definitions {
             self.define(statement).await?;
         }
@@ -75,9 +88,11 @@ impl Run {
         for step in 1..=WRITES {
             if step == WRITES / 3 {
                 self.define("COMMIT").await?;
+                self.define(LENIENT).await?;
                 for statement in &later {
                     self.define(statement).await?;
                 }
+                self.define(&set_mode(random)).await?;
             }
             match random.below(40) {
                 0 => self.define("BEGIN").await?,
@@ -85,7 +100,7 @@ impl Run {
                 3 => self.define("ROLLBACK").await?,
                 _ => {}
             }
-            self.write(&write(random)).await?;
+            self.write(&write(random, x)).await?;
             if step % every == 0 {
                 self.compare().await?;
             }
@@ -119,7 +134,12 @@ impl Run {
     async fn compare(&mut self) -> Result<()> {
         let tables = (0..TABLES).map(|table| format!("t{table}"));
         for table in tables.chain(["audit", "total"].map(str::to_owned)) {
-            let query = format!("SELECT * FROM {table}");
+            let columns = match &*table {
+                "total" => "*",
+                "audit" => "what, id, w, n",
+                _ => "id, a, b, w, e, n, g",
+            };
+            let query = format!("SELECT {columns} FROM {table}");
             let mut plain = sql::rows(&mut self.pair.plain, &query).await?;
             let mut sharded = sql::rows(&mut self.pair.sharded, &query).await?;
             plain.sort();
@@ -135,9 +155,21 @@ impl Run {
                 sharded.len(),
                 only(&sharded, &plain)
             );
+            if table != "total" {
+                let query = format!("SELECT id, x FROM {table}");
+                same_bytes(&mut self.pair.plain, &mut self.pair.sharded, &query).await?;
+                self.pair.both(&["SET character_set_results = utf8mb4"]).await?;
+            }
         }
         Ok(())
     }
+}
+
+fn set_mode(random: &mut Random) -> String {
+    if random.percent(40) {
+        return "SET sql_mode = DEFAULT".to_owned();
+    }
+    format!("SET sql_mode = '{}'", random.of(&hostile::sql_modes()))
 }
 
 fn sharding(random: &mut Random, keys: &[&str]) -> String {
@@ -157,8 +189,8 @@ fn sharding(random: &mut Random, keys: &[&str]) -> String {
 }
 
 /// Returns the statements that create a schema, and those that shard more of it once it has rows.
-fn schema(random: &mut Random) -> (Vec<String>, Vec<String>) {
-    let mut now = vec!["SET foreign_key_checks = 0".to_owned()];
+fn schema(random: &mut Random, x: &Column) -> (Vec<String>, Vec<String>) {
+    let mut now = vec!["SET foreign_key_checks = 0".to_owned(), LENIENT.to_owned()];
     let (mut later, mut triggers, mut by_id) = (Vec::new(), Vec::new(), None);
     let mut create =
         |random: &mut Random, name: &str, definition: &str, clause: String| match random.below(5) {
@@ -173,7 +205,8 @@ fn schema(random: &mut Random) -> (Vec<String>, Vec<String>) {
         let id = random.of(&["id INT PRIMARY KEY", "id INT AUTO_INCREMENT PRIMARY KEY"]);
         let mut definition = format!(
             "{id}, a INT, b INT, w VARCHAR(9) COLLATE utf8mb4_general_ci, e ENUM('p', 'Q', 'r') DEFAULT 'p', \
-             n INT NOT NULL DEFAULT 0, g INT AS (n MOD 7) STORED"
+             n INT NOT NULL DEFAULT 0, g INT AS (n MOD 7) STORED, x {}",
+            x.definition
         );
         definition += random.of(&[
             "",
@@ -213,6 +246,7 @@ fn schema(random: &mut Random) -> (Vec<String>, Vec<String>) {
             false => create(random, &format!("t{table}"), &definition, clause),
         }
         for number in 0..random.below(3) {
+            triggers.push(set_mode(random));
             triggers.push(format!("CREATE TRIGGER t{table}_{number} {}", trigger(random, table)));
         }
     }
@@ -220,11 +254,12 @@ fn schema(random: &mut Random) -> (Vec<String>, Vec<String>) {
     if let Some(other) = by_id.filter(|_| clause == "SHARD BY HASH (id)") {
         clause += &format!(" COLOCATE (t{other})");
     }
-    create(random, "audit", "what CHAR(3) NOT NULL, id INT, w VARCHAR(9), n INT", clause);
+    let audit = format!("what CHAR(3) NOT NULL, id INT, w VARCHAR(9), n INT, x {}", x.definition);
+    create(random, "audit", &audit, clause);
     let clause = sharding(random, &["id"]);
     create(random, "total", "id INT PRIMARY KEY, n INT NOT NULL", clause);
     now.extend(triggers);
-    now.push("SET foreign_key_checks = 1".to_owned());
+    now.extend(["SET foreign_key_checks = 1".to_owned(), set_mode(random)]);
     (now, later)
 }
 
@@ -232,9 +267,9 @@ fn trigger(random: &mut Random, table: usize) -> String {
     let (event, row) =
         *random.pick(&[("INSERT", "NEW"), ("UPDATE", "NEW"), ("UPDATE", "OLD"), ("DELETE", "OLD")]);
     let timing = random.of(&["BEFORE", "AFTER"]);
-    let body = match random.below(if timing == "BEFORE" && event != "DELETE" { 7 } else { 4 }) {
+    let body = match random.below(if timing == "BEFORE" && event != "DELETE" { 8 } else { 4 }) {
         0 | 1 => format!(
-            "INSERT INTO audit VALUES ('{}{table}', {row}.id, {row}.w, {row}.n)",
+            "INSERT INTO audit (what, id, w, n, x) VALUES ('{}{table}', {row}.id, {row}.w, {row}.n, {row}.x)",
             &event[..1]
         ),
         2 => format!(
@@ -243,12 +278,13 @@ fn trigger(random: &mut Random, table: usize) -> String {
         3 => format!("IF {row}.n = 13 THEN SIGNAL SQLSTATE '45000'; END IF"),
         4 => "SET NEW.n = (NEW.n + (SELECT COUNT(*) FROM total)) MOD 20".to_owned(),
         5 => "SET NEW.w = UPPER(NEW.w), NEW.n = NEW.n + 1".to_owned(),
+        6 if event == "UPDATE" => "SET NEW.x = OLD.x".to_owned(),
         _ => "IF NEW.a > 9 THEN SET NEW.a = NULL; END IF".to_owned(),
     };
     format!("{timing} {event} ON t{table} FOR EACH ROW {body}")
 }
 
-fn write(random: &mut Random) -> String {
+fn write(random: &mut Random, x: &Column) -> String {
     let (table, other) = (random.below(TABLES), random.below(TABLES));
     let id = |random: &mut Random| random.between(1, 12);
     let parent = |random: &mut Random| match random.below(10) {
@@ -256,22 +292,28 @@ fn write(random: &mut Random) -> String {
         4 => format!("{} + 1", id(random)),
         _ => id(random).to_string(),
     };
+    let value = |random: &mut Random| match random.below(10) {
+        0 => "NULL",
+        1 => "DEFAULT",
+        _ => random.pick(&x.values),
+    };
     let row = |random: &mut Random| {
         let (word, kind) =
             (random.of(&WORDS), random.of(&["'p'", "'Q'", "'q'", "3", "NULL", "DEFAULT"]));
         format!(
-            "({}, {}, {}, {word}, {kind}, {})",
+            "({}, {}, {}, {word}, {kind}, {}, {})",
             id(random),
             parent(random),
             parent(random),
-            random.below(15)
+            random.below(15),
+            value(random)
         )
     };
     let count = if random.percent(70) { 1 } else { 3 };
     let rows: Vec<String> = (0..count).map(|_| row(random)).collect();
-    let into = format!("INTO t{table} (id, a, b, w, e, n)");
+    let into = format!("INTO t{table} (id, a, b, w, e, n, x)");
     let values = format!("{into} VALUES {}", rows.join(", "));
-    let assignment = |random: &mut Random| match random.below(8) {
+    let assignment = |random: &mut Random| match random.below(9) {
         0 => format!("id = {}", id(random)),
         1 => "id = id + 1".to_owned(),
         2 => format!("a = {}", parent(random)),
@@ -279,6 +321,7 @@ fn write(random: &mut Random) -> String {
         4 => format!("w = {}", random.of(&WORDS)),
         5 => "n = n + 1, a = n".to_owned(),
         6 => format!("e = {}", random.of(&["'r'", "'Q'", "NULL"])),
+        7 => format!("x = {}", value(random)),
         _ => format!("n = {}", random.below(15)),
     };
     let condition = match random.below(6) {
@@ -293,14 +336,14 @@ fn write(random: &mut Random) -> String {
         8 => format!("REPLACE {values}"),
         9 | 10 => format!(
             "INSERT {values} ON DUPLICATE KEY UPDATE {}",
-            random.of(&["n = n + VALUES(n)", "a = VALUES(a)", "w = VALUES(w)"])
+            random.of(&["n = n + VALUES(n)", "a = VALUES(a)", "w = VALUES(w)", "x = VALUES(x)"])
         ),
         11 if other != table => format!(
-            "INSERT IGNORE {into} SELECT id, b, NULL, w, e, n FROM t{other} ORDER BY id LIMIT 3"
+            "INSERT IGNORE {into} SELECT id, b, NULL, w, e, n, x FROM t{other} ORDER BY id LIMIT 3"
         ),
         12 if other != table => {
             format!(
-                "UPDATE t{table} x JOIN t{other} y ON y.id = x.id SET x.b = y.id, x.n = y.n WHERE x.id = {}",
+                "UPDATE t{table} u JOIN t{other} y ON y.id = u.id SET u.b = y.id, u.n = y.n, u.x = y.x WHERE u.id = {}",
                 id(random)
             )
         }

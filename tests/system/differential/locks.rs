@@ -1,5 +1,6 @@
 //! The lock oracle: a statement waits for another session's locks only if it would on one server,
 //! apart from a few neighbouring rows. And a row that a statement has changed is locked.
+//! INSERTs probe the gaps: one next to a row that is locked by a unique key, and one into a locked range.
 
 use super::{
     answer::{self, Statement},
@@ -34,6 +35,50 @@ fn locking(random: &mut Random, near: i64) -> Case {
     cases.take(1_000).find(|case| case.locks).expect("half of the forms lock")
 }
 
+/// The place of a new row next to an existing one.
+struct Gap {
+    insert: Case,
+    /// Locks the existing row by a unique key.
+    neighbour: Case,
+    /// Locks rows by a condition that the new row meets.
+    range: Case,
+}
+
+fn gap(random: &mut Random, near: i64) -> Gap {
+    let order = near - near % 3 + 1;
+    let (table, row, neighbour, range) = match random.below(3) {
+        0 => (
+            "customers",
+            format!("(id, email) VALUES (-{near}, 'c{near}@example.test.x')"),
+            format!("email = 'c{near}@example.test'"),
+            [format!("email = 'c{near}@example.test.x'"), format!("email LIKE 'c{near}@%'")],
+        ),
+        1 => (
+            "products",
+            format!("(sku, id) VALUES ('sku-é{near}!', {near})"),
+            format!("sku = 'sku-é{near}'"),
+            [format!("sku = 'sku-é{near}!'"), format!("id = {near}")],
+        ),
+        _ => (
+            "items",
+            format!("(order_id, n, product) VALUES ({order}, 3, {near})"),
+            format!("order_id = {order} AND n = 2"),
+            [format!("order_id = {order}"), format!("product BETWEEN {near} AND {near} + 1")],
+        ),
+    };
+    let (verb, tail) = *random.pick(&[
+        ("SELECT * FROM", " FOR UPDATE"),
+        ("SELECT * FROM", " LOCK IN SHARE MODE"),
+        ("DELETE FROM", ""),
+    ]);
+    let case = |form, sql| Case { sql, form, changes: None, locks: true };
+    Gap {
+        insert: case("INSERT into a gap", format!("INSERT INTO {table} {row}")),
+        neighbour: case("locked neighbour", format!("{verb} {table} WHERE {neighbour}{tail}")),
+        range: case("locked range", format!("{verb} {table} WHERE {}{tail}", random.pick(&range))),
+    }
+}
+
 pub(crate) async fn run(bench: &Bench, seed: u64, count: u64) -> Result<Seen> {
     let (mut one, mut other) = (bench.pair().await?, bench.pair().await?);
     small::create(&mut one, ROWS).await?;
@@ -42,7 +87,12 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: u64) -> Result<Seen> {
     for _ in 0..count {
         let near = random.between(1_000, 2_000);
         let far = near + DISTANCE * *random.pick(&[-1, 1]);
-        let (first, second) = (locking(&mut random, near), locking(&mut random, far));
+        let first = locking(&mut random, near);
+        let second = if random.percent(30) {
+            gap(&mut random, far).insert
+        } else {
+            locking(&mut random, far)
+        };
         let (waited, changed) =
             waits([&mut one.sharded, &mut other.sharded], &first, &second).await?;
         one.seen.statements += 2;
@@ -55,6 +105,16 @@ pub(crate) async fn run(bench: &Bench, seed: u64, count: u64) -> Result<Seen> {
                 second.form, second.sql, first.form, first.sql
             );
             one.seen.differences.push(text);
+        }
+        let Gap { insert, neighbour, range } = gap(&mut random, near);
+        for held in [neighbour, range] {
+            let (waited, _) = waits([&mut one.sharded, &mut other.sharded], &held, &insert).await?;
+            let (expected, _) = waits([&mut one.plain, &mut other.plain], &held, &insert).await?;
+            // A server may lock the gap before a secondary key's entry, which no statement needs.
+            if waited != expected && (waited || held.form == "locked range") {
+                let text = format!("{}\n  waits: {waited}, after {}", insert.sql, held.sql);
+                one.seen.differences.push(text);
+            }
         }
         if changed && !first.sql.contains("SKIP LOCKED") {
             conflicts += 1;

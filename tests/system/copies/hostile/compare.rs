@@ -30,7 +30,7 @@ pub(super) async fn same(oracle: &mut Conn, subject: &mut Conn, sql: &str) -> Re
 
 /// Compares a query's values as stored: the binary protocol rounds no number, and no text is
 /// converted.
-pub(super) async fn same_bytes(oracle: &mut Conn, subject: &mut Conn, sql: &str) -> Result<()> {
+pub(crate) async fn same_bytes(oracle: &mut Conn, subject: &mut Conn, sql: &str) -> Result<()> {
     let read = async |on: &mut Conn| {
         on.query_drop("SET character_set_results = binary").await?;
         on.exec::<Row, _, _>(sql, ()).await

@@ -2,8 +2,8 @@
 //! One plain server, the oracle, runs the same statements and is never copied. Nothing here uses
 //! the product's code.
 
-pub(super) mod columns;
-mod compare;
+pub(crate) mod columns;
+pub(crate) mod compare;
 mod programs;
 mod tables;
 
@@ -22,6 +22,16 @@ pub(crate) const DATABASE: &str = "hostile";
 /// The settings that each group of statements starts with.
 const SETTINGS: &str = "SET NAMES utf8mb4 COLLATE utf8mb4_general_ci, time_zone = '+00:00', \
      sql_mode = 'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'";
+
+/// The SQL modes of the workload and of its stored programs.
+pub(crate) fn sql_modes() -> Vec<&'static str> {
+    let mode = |rest: &'static str| rest.split('\'').next();
+    [SETTINGS, programs::SCHEMA]
+        .iter()
+        .flat_map(|it| it.split("sql_mode = '").skip(1))
+        .filter_map(mode)
+        .collect()
+}
 
 /// A part of the database that some operation refuses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use super::{Feature, SETTINGS, shuffle};
 use shardline_tests::random::Random;
 
 /// One statement per line. `¤` stands for the byte E9, which is not UTF-8.
-const SCHEMA: &str = r#"
+pub(super) const SCHEMA: &str = r#"
     CREATE TABLE prices (id INT PRIMARY KEY, price BIGINT, note VARCHAR(200)) /*!999999 SHARD BY HASH (id) */
     CREATE TABLE orders (id INT PRIMARY KEY, code VARCHAR(3)) /*!999999 SHARD BY HASH (id) */
     CREATE TABLE journal (id INT PRIMARY KEY, who VARCHAR(90))
