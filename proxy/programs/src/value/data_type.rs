@@ -15,6 +15,8 @@ pub struct DataType<'t> {
 pub enum Storage {
     /// Its number.
     Number,
+    /// Its number, but a time as such: each server family drops or rounds its fraction in its own way.
+    Integer,
     /// Its number, with the sign of zero: a plain `FLOAT`.
     Float,
     /// Its literal, unless it is an error value: an `ENUM` with the member `''`.
@@ -57,7 +59,9 @@ impl<'t> DataType<'t> {
             Storage::Float
         } else if self.is("enum") && self.rest.contains("''") && self.member_number("").is_some() {
             Storage::EmptyMember
-        } else if self.is_integer() || self.is_decimal() || self.is_real() || self.is("bit") {
+        } else if self.is_integer() {
+            Storage::Integer
+        } else if self.is_decimal() || self.is_real() || self.is("bit") {
             Storage::Number
         } else if self.is_any(&TEXTS) {
             Storage::Text

@@ -66,7 +66,7 @@ impl Value {
             _ => return None,
         };
         let number = u64::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?;
-        matches!(destination.storage(), Storage::Number | Storage::Float)
+        matches!(destination.storage(), Storage::Number | Storage::Integer | Storage::Float)
             .then(|| Self::Number(number.to_string()))
     }
 

@@ -11,7 +11,9 @@ impl TypedValue {
     /// `None` if its literal will do, from which a route can be derived.
     pub(crate) fn compared_with(&self, columns: &[&Column]) -> Option<String> {
         let mut types = columns.iter().map(|it| DataType::of(&it.column_type));
-        let is_number = |it: DataType<'_>| matches!(it.storage(), Storage::Number | Storage::Float);
+        let is_number = |it: DataType<'_>| {
+            matches!(it.storage(), Storage::Number | Storage::Integer | Storage::Float)
+        };
         let has_same_type = match &self.kind {
             Kind::Temporal("TIME") => types.all(|it| it.is("time")),
             Kind::Temporal(_) => types.all(|it| it.is_any(&["date", "datetime", "timestamp"])),

@@ -282,12 +282,12 @@ impl TypedValue {
 
     /// Returns what a destination takes of the value, if that is not its literal.
     pub fn converted(&self, storage: Storage) -> Option<Value> {
-        use Storage::{Binary, Char, Json, Number, Text, Varbinary};
+        use Storage::{Binary, Char, Integer, Json, Number, Text, Varbinary};
         let storage = match (storage, &self.literal) {
             (Storage::EmptyMember, _) if self.kind == Kind::ErrorValue => {
                 return Some(Value::EnumError);
             }
-            (Number | Storage::Float, _) if self.kind == Kind::ErrorValue => {
+            (Number | Integer | Storage::Float, _) if self.kind == Kind::ErrorValue => {
                 return Some(Value::Number("0".to_owned()));
             }
             (_, Value::EnumError) => return Some(self.literal.printed().clone()),
@@ -300,7 +300,7 @@ impl TypedValue {
             (Storage::Timestamp, Value::Instant(it)) if !it.is_mariadb => {
                 return Some(self.literal.clone());
             }
-            (Number | Storage::Float, Value::Binary(bytes)) => {
+            (Number | Integer | Storage::Float, Value::Binary(bytes)) => {
                 return Some(Value::Encoded { charset: "binary", bytes: bytes.clone() });
             }
             (Storage::Float, _) => Number,
@@ -322,8 +322,13 @@ impl TypedValue {
         }
         let (Value::Number(text) | Value::Text(text)) = &self.literal else { return None };
         Some(match (&self.kind, storage) {
-            (Kind::Member(number), Number) => Value::Number(number.to_string()),
-            (Kind::Temporal(_), Number) => {
+            (Kind::Member(number), Number | Integer) => Value::Number(number.to_string()),
+            (Kind::Temporal(_), Integer)
+                if text.contains('.') && !self.typed().starts_with('\'') =>
+            {
+                Value::Number(self.typed())
+            }
+            (Kind::Temporal(_), Number | Integer) => {
                 let sign = if text.starts_with('-') { "-" } else { "" };
                 Value::Number(sign.to_owned() + &text.replace(['-', ':', ' '], ""))
             }

@@ -102,3 +102,14 @@ UPDATE IGNORE clipped SET n = n - 5 WHERE id = 1;
 UPDATE IGNORE clipped SET name = 'Łukasz';
 INSERT IGNORE INTO clipped VALUES (1, 0, '') ON DUPLICATE KEY UPDATE n = -5;
 SELECT n, name FROM clipped_log ORDER BY id;
+
+-- A time with a fraction becomes an integer as it does on the server.
+CREATE TABLE timed (id INT PRIMARY KEY, at DATETIME(3), took TIME(1)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE timed_log (id INT PRIMARY KEY, at BIGINT, took INT, exact DECIMAL(20,3)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER timed_in AFTER INSERT ON timed FOR EACH ROW INSERT INTO timed_log VALUES (NEW.id + 50, NEW.at, NEW.took, NEW.at);
+CREATE TRIGGER timed_up AFTER UPDATE ON timed FOR EACH ROW BEGIN DECLARE n BIGINT DEFAULT NEW.at; UPDATE timed_log SET at = n, took = NEW.took WHERE id = NEW.id + 50; END;
+INSERT INTO timed VALUES (1, '2020-01-01 10:00:59.900', '-00:00:59.9'), (2, '2020-12-31 23:59:59.500', '01:00:00.4');
+INSERT INTO timed VALUES (3, '2020-01-01 10:00:59.900', '00:59:59.5');
+SELECT * FROM timed_log ORDER BY id;
+UPDATE timed SET at = at + INTERVAL 1 MINUTE;
+SELECT * FROM timed_log ORDER BY id;
