@@ -106,14 +106,14 @@ impl Link {
         if !self.follower.typed_json.insert(name.clone()) {
             return;
         }
-        let quoted = quote_identifier(column);
         let remedy = if is_generated {
-            "cast them to CHAR in the column's expression".to_owned()
+            "cast them to CHAR in the column's expression"
         } else {
-            format!("SET {quoted} = CAST({quoted} AS CHAR)")
+            // MySQL skips an update of a decimal to an equal double.
+            "in one transaction, SET col = CONCAT('[', col, ']') and then SET col = col->'$[0]'"
         };
         let reason =
-            format!("MariaDB lacks {TYPED_JSON}; use MySQL shards, or {remedy} on the source");
+            format!("MariaDB lacks {TYPED_JSON}; use MySQL shards, or on the source, {remedy}");
         job.leave_out(JSON_TYPES, name, reason);
     }
 

@@ -317,12 +317,19 @@ async fn a_cutover_from_mysql_stops_for_typed_json_values() -> Result<()> {
         let refusal = import.ends_with(1, cutover).await?;
         ensure!(
             refusal.contains("shop.t.j is left out")
-                && refusal.contains("SET `j` = CAST(`j` AS CHAR)"),
+                && refusal
+                    .contains("SET col = CONCAT('[', col, ']') and then SET col = col->'$[0]'"),
             "{refusal}"
         );
+        source
+            .run(&["UPDATE shop.t SET j = CONCAT('[', j, ']')", "UPDATE shop.t SET j = j->'$[0]'"])
+            .await?;
+        import.ends_with(0, "verify 1").await?;
+        let status = import.json("status 1").await?;
+        ensure!(status["left_out"].as_array().is_some_and(Vec::is_empty), "{value}: {status}");
     }
     let computed = "ALTER TABLE shop.t ADD g JSON AS (JSON_ARRAY(id * 1.5))";
-    source.run(&["UPDATE shop.t SET `j` = CAST(`j` AS CHAR)", computed]).await?;
+    source.run(&[computed]).await?;
     let refusal = import.ends_with(1, cutover).await?;
     ensure!(refusal.contains("shop.t.g is left out"), "{refusal}");
     source.run(&["ALTER TABLE shop.t DROP g"]).await?;
