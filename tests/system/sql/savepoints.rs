@@ -20,12 +20,18 @@ async fn mariadb_commits_cross_shard_writes_after_a_read_of_an_aria_table() -> R
     // The proxy sends a long statement apart from its savepoint.
     let long = format!("UPDATE t SET n = n + 10, note = '{}'", "x".repeat(70_000));
     let children = "INSERT INTO child VALUES (1, 1), (2, 2), (3, 3), (4, 1), (5, 2), (6, 3)";
-    sql::run(&mut client, &["BEGIN", "SELECT * FROM settings", "UPDATE t SET n = n + 1", &long])
-        .await?;
+    sql::run(
+        &mut client,
+        &["BEGIN", "UPDATE t SET n = n + 1 WHERE id > 1", "SELECT * FROM settings", &long],
+    )
+    .await?;
+    sql::run(&mut client, &["UPDATE t SET n = n + 1"]).await?;
     ensure!(sql::error_of(&mut client, "SAVEPOINT own").await? == 1178);
-    sql::run(&mut client, &[children, "COMMIT"]).await?;
+    sql::run(&mut client, &[children]).await?;
+    ensure!(sql::error_of(&mut client, "ROLLBACK TO own").await? == 1305);
+    sql::run(&mut client, &["COMMIT"]).await?;
 
-    ensure!(sql::value(&mut client, NUMBERS).await? == "12,13,14");
+    ensure!(sql::value(&mut client, NUMBERS).await? == "12,14,15");
     ensure!(sql::value(&mut client, "SELECT COUNT(*) FROM child").await? == "6");
     Ok(())
 }

@@ -59,8 +59,12 @@ impl Session {
             SessionStatement::Savepoint { name } => {
                 let name = savepoint_names::canonical(&name, self.exec.mode);
                 if self.exec.transaction.savepoint(&name)? {
-                    let name = self.exec.transaction.savepoint_name(&name);
-                    self.exec.on_branches(&savepoint_sql(&name)).await?;
+                    let sql = savepoint_sql(&self.exec.transaction.savepoint_name(&name));
+                    if let Err(failure) = self.exec.on_branches(&sql).await {
+                        // Only some branches could roll back to it.
+                        let _ = self.exec.transaction.release_savepoint(&name);
+                        return Err(failure);
+                    }
                 }
             }
             SessionStatement::RollbackTo { name } => {
