@@ -10,3 +10,4 @@ mod procedures;
 mod savepoints;
 mod staged_writes;
 mod temporary;
+mod upserts;
