@@ -118,7 +118,7 @@ impl SqlError {
             "transaction_lost",
             RetryClass::Transaction,
             format!(
-                "Transaction rolled back: lost connection to shard {shard}: {reason}. No changes \
+                "Transaction rolled back: its part on shard {shard} was lost: {reason}. No changes \
                  were committed; try restarting transaction"
             ),
         )

@@ -355,6 +355,10 @@ impl<H: Host> Run<'_, H> {
         );
         wanted.extend(keys.iter().flatten().map(|part| part.0));
         wanted.extend(new_values_read(insert, self.settings.mode));
+        if !insert.on_duplicate.is_empty() {
+            // A server evaluates and checks all values, even those of a duplicate.
+            wanted.extend((0..row.len()).filter(|at| row[*at].is_some()));
+        }
         if self.settings.mode.is_mariadb() && !info.used(true, RowEvent::Insert).is_empty() {
             // A default reads the other columns as they are before a trigger assigns them.
             let reads_columns = |at: &usize| {
@@ -378,6 +382,8 @@ impl<H: Host> Run<'_, H> {
         self.resolve(insert, std::slice::from_mut(row), &wanted).await?;
         let assigned = self.fire_before_insert(info, row).await?;
         clocks.retain(|at| !assigned.contains(at));
+        self.check_nulls(insert, row).await?;
+
         let mut replaced = 0;
         for is_retry in [false, true] {
             while is_upsert && let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
@@ -415,6 +421,32 @@ impl<H: Host> Run<'_, H> {
             return Ok((outcome, self.generates_id(info, row)));
         }
         Ok((Outcome::default(), false))
+    }
+
+    /// Rejects NULL for a `NOT NULL` column. Without strict mode, a statement for several rows stores
+    /// the implicit default instead.
+    async fn check_nulls(&mut self, insert: &Insert, row: &mut NewRow) -> Result<(), H::Failure> {
+        let table = &insert.table;
+        for (at, column) in table.columns.iter().enumerate() {
+            // A server may replace NULL by a value that it generates.
+            let takes_null = column.nullable
+                || column.generated
+                || column.type_name() == "timestamp"
+                || table.auto_increment == Some(at);
+            let is_null = row[at].as_ref().is_some_and(|it| it.value == Some(Value::Null));
+            if takes_null || !is_null || self.ignores {
+                continue;
+            }
+
+            let text = format!("Column '{}' cannot be null", column.name);
+            let error = SqlError::of_program(er::BAD_NULL_ERROR, b"23000", &text);
+            if insert.rows.len() == 1 || self.host.is_strict().await? {
+                return Err(error.into());
+            }
+            self.host.warn(&error);
+            row[at] = Some(Value::implicit_default(column).into());
+        }
+        Ok(())
     }
 
     /// Returns the columns that get `DEFAULT CURRENT_TIMESTAMP` and do not identify the row. MySQL must

@@ -35,7 +35,7 @@ pub use local_parents::has_local_parents;
 use row::TableInfo;
 use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Column, Table},
     details::{RowEvent, Trigger},
     id::TableId,
 };
@@ -82,6 +82,9 @@ pub trait Host {
         count: usize,
     ) -> Result<Page, Self::Failure>;
 
+    /// Whether the session's SQL mode is strict.
+    async fn is_strict(&mut self) -> Result<bool, Self::Failure>;
+
     /// Fails if the last query had a warning that strict mode makes an error in a write.
     async fn check_strict_mode(&mut self) -> Result<(), Self::Failure>;
 
@@ -125,11 +128,15 @@ pub trait Host {
     fn commit_after_lookup(&mut self);
 
     /// Returns the name of a function that converts its argument as storing it in the column does.
-    async fn conversion(
+    async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String;
+
+    /// Has a server convert a value as storing it in the column does.
+    async fn convert(
         &mut self,
-        column: &shardline_model::catalog::Column,
+        value: Value,
+        column: &Column,
         ignores_errors: bool,
-    ) -> String;
+    ) -> Result<Value, Self::Failure>;
 
     /// Returns the positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure>;

@@ -1,10 +1,12 @@
 //! Reading and identifying the rows of a table.
 
-use crate::{BATCH_ROWS, Host, Run, Settings, TypedValue, Value, trigger::TriggerProgram};
+use crate::{
+    BATCH_ROWS, Host, Run, Settings, TypedValue, Value, sql::columns_read, trigger::TriggerProgram,
+};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Column, Table},
     details::{ForeignKey, RowEvent, Trigger},
     sql::{FLOAT_NEGATIVE_ZERO, quote_identifier, quote_qualified},
 };
@@ -450,34 +452,35 @@ impl<H: Host> Run<'_, H> {
         }
     }
 
-    /// Converts some of a row's values to their columns' types.
+    /// Converts some of a row's new values to their columns' types, or fails as the statement would.
     pub(crate) async fn convert(
         &mut self,
         info: &TableInfo,
         row: &mut Row,
         columns: &[usize],
     ) -> Result<(), H::Failure> {
-        let (mut places, mut casts) = (Vec::new(), Vec::new());
         for at in columns {
-            let (column, Some(value)) = (&info.table.columns[*at], &row[*at]) else { continue };
-            match value.stored_in(column) {
-                Some(stored) => row[*at] = Some(stored),
-                None if *value == Value::Null => row[*at] = Some(Value::implicit_default(column)),
-                None => {
-                    casts.push(Value::cast(value.sql(), column).into_bytes());
-                    places.push(*at);
-                }
-            }
-        }
-        // The write itself reports a value that does not fit.
-        for (places, casts) in places.chunks(EXPRESSIONS_MAX).zip(casts.chunks(EXPRESSIONS_MAX)) {
-            let rows =
-                self.host.query_exactly(&[b"SELECT ", &casts.join(&b',')[..]].concat()).await?;
-            for (at, value) in places.iter().zip(rows.into_iter().flatten()) {
-                row[*at] = Some(value.into_literal());
-            }
+            let Some(value) = row[*at].take() else { continue };
+            let column = &info.table.columns[*at];
+            row[*at] = Some(self.convert_value(value, column, self.ignores).await?);
         }
         Ok(())
+    }
+
+    /// Returns what a column stores for a value. With `is_lenient`, one that does not fit is adjusted.
+    pub(crate) async fn convert_value(
+        &mut self,
+        value: Value,
+        column: &Column,
+        is_lenient: bool,
+    ) -> Result<Value, H::Failure> {
+        match value.stored_in(column) {
+            Some(stored) => Ok(stored),
+            None if value == Value::Null => Ok(Value::implicit_default(column)),
+            // MySQL may not read a document that it has printed as the same one.
+            None if column.type_name() == "json" => Ok(value),
+            None => self.host.convert(value, column, is_lenient).await,
+        }
     }
 
     /// Computes a new row's generated columns from its other values.
@@ -488,30 +491,24 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(), H::Failure> {
         let table = &info.table;
         let mode = SqlMode { no_backslash_escapes: false, utf8: true, ..self.settings.mode };
-        // A BEFORE trigger sees NULL even in a NOT NULL column.
-        let given = Vec::from_iter((0..row.len()).filter(|at| row[*at] != Some(Value::Null)));
-        self.convert(info, row, &given).await?;
         for (name, expression) in table.details.iter().flat_map(|it| &it.constraints.generated) {
             let Some(at) = table.column_index(name) else { continue };
-            let value = |at: usize| {
-                Some(
-                    match row[at].as_ref().map(Value::printed) {
-                        Some(Value::Null) if !table.columns[at].nullable => {
-                            Value::implicit_default(&table.columns[at])
-                        }
-                        value => value.cloned().unwrap_or(Value::Null),
-                    }
-                    .into(),
-                )
-            };
+            let names = (&**table, table.name.as_str());
+            let mut inputs = BTreeMap::new();
+            for input in columns_read(expression.as_bytes(), names, mode) {
+                let value = row[input].as_ref().map_or(&Value::Null, Value::printed).clone();
+                inputs.insert(input, self.convert_value(value, &table.columns[input], true).await?);
+            }
+
+            let value = |at: usize| inputs.get(&at).cloned().map(Into::into);
             let sql = self
                 .after_assignments(expression.as_bytes(), (table, &table.name, mode), value, true)
                 .await;
             // A BEFORE trigger may yet replace a divisor of zero.
             let sql = [b"SELECT ", &self.unrounded(sql, &table.columns[at]).await[..]].concat();
             let value = self.host.query_exactly(&sql).await?.into_iter().flatten().next();
-            row[at] = value.map(|it| it.assigned_to(&table.columns[at]));
-            self.convert(info, row, &[at]).await?;
+            let value = value.map_or(Value::Null, |it| it.assigned_to(&table.columns[at]));
+            row[at] = Some(self.convert_value(value, &table.columns[at], true).await?);
         }
         Ok(())
     }

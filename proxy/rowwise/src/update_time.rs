@@ -56,11 +56,12 @@ impl<H: Host> Run<'_, H> {
         assignments: &mut Assignments,
     ) -> Result<bool, H::Failure> {
         let assigned = Vec::from_iter(assignments.iter().map(|it| it.0));
-        let new = self.assign(info, alias, old, assignments, &assigned).await?;
+        let mut new = self.assign(info, alias, old, assignments, &assigned).await?;
+        self.convert(info, &mut new, &assigned).await?;
+
         let is_same = |at: &usize| {
             let (column, name) = (&info.table.columns[*at], info.quoted(*at));
-            let value =
-                Value::cast(new[*at].as_ref().filter(|it| !it.is_ambiguous())?.sql(), column);
+            let value = new[*at].as_ref().filter(|it| !it.is_ambiguous())?.sql();
             let bytes = |text: &str| format!("CAST(CONVERT({text} USING utf8mb4) AS BINARY)");
             let is_text =
                 column.collation.is_some() && !["enum", "set"].contains(&column.type_name());

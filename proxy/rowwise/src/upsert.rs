@@ -155,14 +155,7 @@ impl<H: Host> Run<'_, H> {
         let given: Vec<usize> = (0..new.len())
             .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
             .collect();
-        let unconverted = new.clone();
         self.convert(info, &mut new, &given).await?;
-        // A cast gives NULL for an invalid date, for which a column stores the zero date.
-        for at in given {
-            if new[at] == Some(Value::Null) {
-                new[at].clone_from(&unconverted[at]);
-            }
-        }
         if new_values_read(insert, mode).any(|at| info.table.columns[at].generated) {
             self.generate(info, &mut new).await?;
         }

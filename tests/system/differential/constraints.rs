@@ -330,13 +330,16 @@ fn write(random: &mut Random, x: &Column) -> String {
         2 => format!("e = 'Q' AND n < {} ORDER BY id", id(random)),
         _ => format!("id = {}", id(random)),
     };
+    // MariaDB counts an unchanged row as affected if NULL replaces NULL in a column with a default.
+    let upserted_x =
+        if x.definition.contains("DEFAULT") { "x = VALUES(x), n = n + 1" } else { "x = VALUES(x)" };
     match random.below(20) {
         0..=4 => format!("INSERT {values}"),
         5..=7 => format!("INSERT IGNORE {values}"),
         8 => format!("REPLACE {values}"),
         9 | 10 => format!(
             "INSERT {values} ON DUPLICATE KEY UPDATE {}",
-            random.of(&["n = n + VALUES(n)", "a = VALUES(a)", "w = VALUES(w)", "x = VALUES(x)"])
+            random.of(&["n = n + VALUES(n)", "a = VALUES(a)", "w = VALUES(w)", upserted_x])
         ),
         11 if other != table => format!(
             "INSERT IGNORE {into} SELECT id, b, NULL, w, e, n, x FROM t{other} ORDER BY id LIMIT 3"

@@ -10,4 +10,3 @@ mod procedures;
 mod savepoints;
 mod staged_writes;
 mod temporary;
-mod upserts;

@@ -50,9 +50,23 @@ impl Conversion {
             && !declared.contains("zerofill")
     }
 
-    /// Returns the statement that creates the function.
-    pub fn create(&self) -> String {
-        let Self { function, declared, .. } = self;
+    /// Returns the conversion that adjusts the values which this one rejects.
+    #[must_use]
+    pub fn lenient(&self) -> Self {
+        let function = format!("{}_lenient", self.function);
+        Self { function, parameter: Parameter::Lenient, ..self.clone() }
+    }
+
+    /// Returns the statements that create the function. They change the session's SQL mode.
+    pub fn create(&self) -> Vec<String> {
+        let Self { function, declared, sql_mode, .. } = self;
+        let mut statements = vec![format!("SET SESSION sql_mode = {sql_mode}")];
+        if self.parameter == Parameter::Lenient {
+            // The other modes still decide which dates are valid, and how a fraction is rounded.
+            let others = "REGEXP_REPLACE(@@sql_mode, 'STRICT_[A-Z_]+|TRADITIONAL', ',')";
+            statements.push(format!("SET SESSION sql_mode = {others}"));
+        }
+
         let (parameter, body) = match self.parameter {
             Parameter::Declared => (declared.as_str(), "RETURN v".to_owned()),
             Parameter::Lenient => (DataType::of(declared).widest(), "RETURN v".to_owned()),
@@ -62,9 +76,10 @@ impl Conversion {
                 ("DECIMAL(16,6)", format!("BEGIN DECLARE t {declared}; {convert}; RETURN t; END"))
             }
         };
-        format!(
+        statements.push(format!(
             "CREATE FUNCTION IF NOT EXISTS {function}(v {parameter}) RETURNS {declared} \
              DETERMINISTIC NO SQL SQL SECURITY INVOKER {body}"
-        )
+        ));
+        statements
     }
 }

@@ -132,6 +132,10 @@ impl Host for SessionHost<'_> {
         Box::pin(self.read(sql, self.session.exact_format(sql))).await
     }
 
+    async fn is_strict(&mut self) -> Result<bool, Self::Failure> {
+        self.session.is_strict().await
+    }
+
     async fn check_strict_mode(&mut self) -> Result<(), Self::Failure> {
         self.session.check_strict_mode().await
     }
@@ -245,6 +249,15 @@ impl Host for SessionHost<'_> {
 
     async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String {
         self.session.column_conversion(column, ignores_errors).await
+    }
+
+    async fn convert(
+        &mut self,
+        value: Value,
+        column: &Column,
+        ignores_errors: bool,
+    ) -> Result<Value, Self::Failure> {
+        Box::pin(self.session.convert_for_column(value, column, ignores_errors)).await
     }
 
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure> {

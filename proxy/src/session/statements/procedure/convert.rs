@@ -161,11 +161,20 @@ impl Session {
 
     /// Returns the name of a function that converts its argument as storing it in the column does.
     pub(crate) async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
-        let conversion = match ignores_errors {
-            true => lenient_conversion_to(column.variable_type()),
-            false => conversion_to(column.variable_type(), self.sql_mode_literal()),
-        };
-        self.prepared_function(conversion).await
+        let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
+        self.prepared_function(if ignores_errors { conversion.lenient() } else { conversion }).await
+    }
+
+    /// Returns what a column stores for a value. With `ignores_errors`, one that does not fit is adjusted.
+    pub(crate) async fn convert_for_column(
+        &mut self,
+        value: Value,
+        column: &Column,
+        ignores_errors: bool,
+    ) -> Result<Value, ProcedureStepError> {
+        let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
+        let converted = self.convert_value(&conversion, &value.into(), ignores_errors).await;
+        Ok(converted.map_err(|error| error.about(&column.name))?.for_mode(self.exec.mode))
     }
 
     /// Creates the functions with which a statement gives strings a collation.
@@ -194,12 +203,17 @@ impl Session {
         let Some((number, state, text)) = self.exec.diagnostics.strict_violation() else {
             return Ok(());
         };
-        let is_strict = b"SELECT 1 FROM DUAL WHERE LOCATE('STRICT_', @@sql_mode) LIMIT 1";
-        let found = Box::pin(self.query_any_shard(is_strict)).await;
-        if found.map_err(ProcedureStepError::Ended)?.rows.is_empty() {
+        if !self.is_strict().await? {
             return Ok(());
         }
         Err(SqlError::from_server(number, state, text).into())
+    }
+
+    /// Whether the SQL mode is strict. Only a server knows its default.
+    pub(crate) async fn is_strict(&mut self) -> Result<bool, ProcedureStepError> {
+        let sql = b"SELECT 1 FROM DUAL WHERE LOCATE('STRICT_', @@sql_mode) LIMIT 1";
+        let found = Box::pin(self.query_any_shard(sql)).await;
+        Ok(!found.map_err(ProcedureStepError::Ended)?.rows.is_empty())
     }
 
     /// Keeps the instants of `TIMESTAMP` variables, which hold local times, after the session has left
@@ -300,11 +314,7 @@ impl Session {
                     frame.values[variable] = value;
                     return Ok(());
                 };
-                let mut converted = self.converted(&conversion, &value).await;
-                if ignores_errors && matches!(converted, Err(ProcedureStepError::Raised(_))) {
-                    let lenient = lenient_conversion_to(conversion.declared);
-                    converted = self.converted(&lenient, &value).await;
-                }
+                let converted = self.convert_value(&conversion, &value, ignores_errors).await;
                 converted.map_err(|stopped| stopped.about(name))?
             }
         };
@@ -351,7 +361,20 @@ impl Session {
         Some(conversion_to(declared, self.sql_mode_literal()))
     }
 
-    async fn converted(
+    async fn convert_value(
+        &mut self,
+        conversion: &Conversion,
+        value: &TypedValue,
+        ignores_errors: bool,
+    ) -> Result<Value, ProcedureStepError> {
+        let converted = self.call_conversion(conversion, value).await;
+        if ignores_errors && matches!(converted, Err(ProcedureStepError::Raised(_))) {
+            return self.call_conversion(&conversion.lenient(), value).await;
+        }
+        converted
+    }
+
+    async fn call_conversion(
         &mut self,
         conversion: &Conversion,
         value: &TypedValue,
@@ -427,12 +450,12 @@ impl Session {
         let connection = distributed.control.connection(shard).await;
         // The connection is never returned to the pool, so its sql_mode cannot leak.
         let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
-        for conversion @ Conversion { function, sql_mode, .. } in all {
+        for conversion @ Conversion { function, .. } in all {
             // Creating an existing function would wait for all transactions that use it.
             if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
                 continue;
             }
-            for sql in [format!("SET SESSION sql_mode = {sql_mode}"), conversion.create()] {
+            for sql in conversion.create() {
                 let made = connection.query(&sql).await;
                 made.map_err(|error| unreachable(&chain(&error)))?;
             }
@@ -448,15 +471,6 @@ fn conversion_to(declared: String, sql_mode: String) -> Conversion {
         declared,
         sql_mode,
         parameter: Parameter::Declared,
-    }
-}
-
-fn lenient_conversion_to(declared: String) -> Conversion {
-    let strict = conversion_to(declared, "''".to_owned());
-    Conversion {
-        function: format!("{}_lenient", strict.function),
-        parameter: Parameter::Lenient,
-        ..strict
     }
 }
 

@@ -1,0 +1,66 @@
+-- Writes whose steps the proxy runs, with values that their columns round, clip or reject.
+#! loosely
+CREATE DATABASE conversions;
+USE conversions;
+CREATE TABLE history (id INT AUTO_INCREMENT PRIMARY KEY, note VARCHAR(200)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE item (id INT PRIMARY KEY, small TINYINT, code VARCHAR(3), day DATE, at DATETIME, span TIME, kind ENUM('a', 'b'), bits BIT(4), born YEAR, n INT NOT NULL DEFAULT 0, next_small INT AS (small + 1) STORED) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER adding BEFORE INSERT ON item FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'add', NEW.id, NEW.small, NEW.code, NEW.day, NEW.at, NEW.span, NEW.kind, NEW.bits + 0, NEW.born, NEW.next_small));
+CREATE TRIGGER changed AFTER UPDATE ON item FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'change', NEW.id, NEW.small, NEW.code, NEW.day, NEW.at, NEW.span, NEW.kind, NEW.bits + 0, NEW.born, NEW.next_small, NEW.n));
+CREATE TABLE keyed (id INT, small TINYINT, code VARCHAR(3), day DATE, kind ENUM('a', 'b'), n INT NOT NULL DEFAULT 0, note CHAR(3) INVISIBLE, PRIMARY KEY (id, small, code, day, kind)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER key_added AFTER INSERT ON keyed FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'key', NEW.id, NEW.small, NEW.code, NEW.day, NEW.kind));
+CREATE TRIGGER key_changed AFTER UPDATE ON keyed FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'rekey', NEW.id, NEW.small, NEW.code, NEW.day, NEW.kind, NEW.n));
+INSERT INTO item (id) VALUES (1), (2);
+INSERT INTO keyed VALUES (1, 127, 'abc', '2020-01-01', 'b', 0);
+
+-- Strict mode rejects a value even if its row is a duplicate, or would be one once the value is clipped.
+SET sql_mode = 'STRICT_ALL_TABLES';
+#! error 1406
+INSERT INTO keyed VALUES (1, 127, 'abcd', '2020-01-01', 'b', 0) ON DUPLICATE KEY UPDATE n = n + 1;
+#! error 1264
+INSERT INTO keyed VALUES (1, 300, 'abc', '2020-01-01', 'b', 0) ON DUPLICATE KEY UPDATE n = n + 1;
+#! error 1406
+REPLACE INTO keyed VALUES (1, 127, 'abcd', '2020-01-01', 'b', 5);
+#! error 1264
+INSERT INTO keyed VALUES (1, 127, 'abc', '2020-01-01', 'b', 1e20) ON DUPLICATE KEY UPDATE n = n + 1;
+#! error 1048
+INSERT INTO keyed VALUES (1, 127, 'abc', '2020-01-01', 'b', NULL) ON DUPLICATE KEY UPDATE n = n + 1;
+#! error 1406
+INSERT INTO item (id, code) VALUES (1, 'abcd') ON DUPLICATE KEY UPDATE code = VALUES(code);
+#! error 1406
+INSERT INTO keyed (id, small, code, day, kind, note) VALUES (1, 127, 'abc', '2020-01-01', 'b', REPEAT('a', 4)) ON DUPLICATE KEY UPDATE n = n + 1;
+#! error 1292
+INSERT INTO item (id, day) VALUES (1, '2021-02-31') ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT INTO keyed VALUES (1, 126.6, 'abc', 20200101, 2, 0) ON DUPLICATE KEY UPDATE n = n + 1;
+SELECT * FROM keyed;
+
+-- IGNORE adjusts it.
+INSERT IGNORE INTO keyed VALUES (1, 300, 'abcd', '2020-01-01', 'B', 0) ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT IGNORE INTO keyed VALUES (2, -300, 'wxyz', '2021-02-31', 'c', 0);
+UPDATE IGNORE keyed SET small = 200, day = 'never' WHERE id = 2;
+INSERT IGNORE INTO item (id, small, code, day, at, span, kind, bits, born) VALUES (1, 300, 'abcd', '2021-02-31', 'x', '999:00:00', 'c', 99, 1800) ON DUPLICATE KEY UPDATE small = VALUES(small), code = VALUES(code), day = VALUES(day), at = VALUES(at), span = VALUES(span), kind = VALUES(kind), bits = VALUES(bits), born = VALUES(born), n = VALUES(small) + VALUES(bits);
+
+-- So does a session without strict mode.
+SET sql_mode = '';
+INSERT INTO keyed VALUES (3, 300, 'abcd', '2021-02-31', 'c', 0);
+INSERT INTO keyed VALUES (3, 400, 'abce', '2021-02-30', 'd', 0) ON DUPLICATE KEY UPDATE n = n + 1;
+REPLACE INTO keyed VALUES (3, 500, 'abcf', 'never', 'e', 7);
+UPDATE keyed SET day = '2021-04-31', small = -999 WHERE id = 1;
+INSERT INTO item (id, small, code, day, at, span, kind, bits, born) VALUES (2, 300, 'abcd', '2021-02-31', 'x', 'y', 'c', 99, 1800) ON DUPLICATE KEY UPDATE small = VALUES(small), code = VALUES(code), day = VALUES(day), at = VALUES(at), span = VALUES(span), kind = VALUES(kind), bits = VALUES(bits), born = VALUES(born), n = VALUES(next_small);
+#! error 1048
+INSERT INTO keyed VALUES (3, 127, 'abc', '0000-00-00', '', NULLIF(1, 1)) ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT INTO item (id, n) VALUES (10, NULL), (11, 1);
+INSERT INTO item (id, n) VALUES (11, NULL), (12, NULL) ON DUPLICATE KEY UPDATE n = n + 5 + VALUES(n);
+INSERT INTO item (id, small, day) VALUES (3, -300, '2021-02-31');
+
+-- The other modes still decide which dates are valid.
+SET sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_IN_DATE';
+INSERT IGNORE INTO keyed VALUES (4, 1, 'a', '2021-00-01', 'a', 0);
+INSERT IGNORE INTO item (id, day) VALUES (4, '2021-00-01');
+SET sql_mode = 'ALLOW_INVALID_DATES';
+INSERT INTO keyed VALUES (5, 1, 'a', '2021-02-31', 'a', 0);
+INSERT INTO item (id, day) VALUES (3, '2021-02-30') ON DUPLICATE KEY UPDATE day = VALUES(day), code = DAY(VALUES(day));
+SET sql_mode = DEFAULT;
+
+SELECT id, small, code, CONCAT(day), kind + 0, n FROM keyed ORDER BY id;
+SELECT id, small, code, CONCAT(day), CONCAT(at), CONCAT(span), kind + 0, bits + 0, born + 0, n, next_small FROM item ORDER BY id;
+SELECT note FROM history ORDER BY id;
