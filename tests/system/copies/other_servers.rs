@@ -169,7 +169,7 @@ mod slow {
         ];
         let refusal = ends_with(&target, 1, &restore).await?;
         ensure!(
-            refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(2 such"),
+            refusal.contains("FUNCTION d.is_uuid is hidden") && refusal.contains("(1 such"),
             "{refusal}"
         );
         json(&target, &[&restore[..], &["--force"]].concat()).await?;
