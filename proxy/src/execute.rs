@@ -29,20 +29,16 @@ mod tracking;
 pub(crate) mod transaction;
 pub(crate) mod write;
 
-pub(crate) use shardline_results::{answer, diagnostics};
-
-use crate::{
-    cluster::{context::Shared, registry::Registration, worker::WorkerSlot},
-    telemetry::checksum::ResultChecksum,
-};
+use crate::cluster::context::Shared;
 use client::Client;
-use diagnostics::Diagnostics;
 use settings::Settings;
 use shardline_backend::{
     ConnClass, ConnRequest,
     state::{Names, SessionState},
 };
 use shardline_model::catalog::Catalog;
+use shardline_registry::{Registration, worker::WorkerSlot};
+use shardline_results::{checksum::ResultChecksum, diagnostics::Diagnostics};
 use shardline_router::{lexer::SqlMode, template::SessionValues};
 use shardline_stats::StatementObservation;
 use shardline_txn::xid::Xid;

@@ -13,8 +13,6 @@ pub mod config;
 
 pub mod telemetry;
 
-pub mod error;
-
 pub mod operations;
 
 pub use cluster::peers::peer_password;

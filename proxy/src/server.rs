@@ -17,12 +17,10 @@ use crate::{
         context::Shared,
         holds::{self, Holds},
         peers::peer_password,
-        registry::Registry,
-        schema_change::{SchemaChanges, takeover},
         self_checks::SelfChecks,
-        worker::Workers,
     },
     config::ProxyConfig,
+    operations::Operations,
     telemetry::metrics::Metrics,
 };
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -31,8 +29,10 @@ use futures_util::future::BoxFuture;
 use handle::ProxyHandle;
 use shardline_backend::{PoolConfig, PoolSet, config::ReadFrom};
 use shardline_base::{BackoffConfig, Policy, Shutdown, Tasks};
+use shardline_ddl::job::takeover;
 use shardline_meta_client::{LeaseError, MetaClient, ProxyLease, ProxyRegistration};
 use shardline_model::id::{Epoch, Incarnation};
+use shardline_registry::{Registry, worker::Workers};
 use shardline_router::router::{Router, RouterConfig};
 use shardline_stats::{self as stats, Statistics};
 use shardline_txn_driver::{
@@ -108,6 +108,21 @@ pub struct Proxy {
     workers: Workers,
 }
 
+fn program_registration(
+    operations: Option<Arc<dyn Operations>>,
+) -> shardline_ddl::RegisterPrograms {
+    Box::new(move |database| {
+        let operations = operations.clone();
+        Box::pin(async move {
+            let Some(operations) = operations else { return Vec::new() };
+            let registered = operations.register_programs(database).await;
+            registered.unwrap_or_else(|error| {
+                vec![format!("Cannot register the stored programs: {}", error.reason)]
+            })
+        })
+    })
+}
+
 impl ProxyConfig {
     /// Binds the listeners, acquires a lease and creates the pools.
     ///
@@ -150,6 +165,17 @@ impl ProxyConfig {
         let peer = peer.map_err(|error| ProxyError::Login(error.into()))?;
         let registry = Arc::new(Registry::new(limits.client_connections_max));
         let is_mariadb = self.server_version.contains("MariaDB");
+        let lease = Arc::new(ArcSwapOption::from_pointee(lease));
+        let binlog = shardline_cdc::ClusterBinlog::new(meta.clone(), self.account());
+        let ddl = shardline_ddl::Cluster::new(
+            lease.clone(),
+            pools.clone(),
+            distributed.clone(),
+            registry.clone(),
+            binlog.clone(),
+            self.account(),
+            program_registration(self.operations.clone()),
+        );
         let shared = Arc::new(Shared {
             limited_definers: Default::default(),
             socket: socket.unwrap_or_default().into(),
@@ -160,12 +186,12 @@ impl ProxyConfig {
             registry,
             sequences: Sequences::new(meta.clone(), limits.sequence_block),
             pass_through: Default::default(),
-            binlog: shardline_cdc::ClusterBinlog::new(meta.clone(), self.account()),
+            binlog,
             startup: self,
             current: ArcSwap::from_pointee(current),
             reconfiguring: Default::default(),
             meta,
-            lease: ArcSwapOption::from_pointee(lease),
+            lease,
             router: Router::new(RouterConfig::default()),
             pools,
             distributed,
@@ -176,7 +202,7 @@ impl ProxyConfig {
             memos: Default::default(),
             self_checks: SelfChecks::default(),
             peer,
-            schema_changes: SchemaChanges::new(),
+            ddl: Arc::new(ddl),
         });
         server_version::adopt(&shared).await;
         Ok(Proxy { shared, tcp, unix, address, workers })
@@ -321,8 +347,10 @@ fn start_background(tasks: &Tasks, shared: &Arc<Shared>, address: SocketAddr) {
         ("history", |shared, stop| Box::pin(history::run(shared, stop))),
         ("policies", |shared, stop| Box::pin(crate::cluster::policies::run(shared, stop))),
         ("holds", |shared, stop| Box::pin(holds::run(shared, stop))),
-        ("schema changes", |shared, stop| Box::pin(takeover::run(shared, stop))),
-        ("collations", |shared, stop| Box::pin(crate::cluster::collations::run(shared, stop))),
+        ("schema changes", |shared, stop| Box::pin(takeover::run(shared.ddl.clone(), stop))),
+        ("collations", |shared, stop| {
+            Box::pin(shardline_ddl::shard::collations::run(shared.ddl.clone(), stop))
+        }),
         ("panic reports", |shared, stop| Box::pin(crate::cluster::panics::report(shared, stop))),
     ];
     for (name, start) in all {
@@ -416,7 +444,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         }
         let is_swapping = catalog.swapping().is_some();
         if shared.meta.oldest_in_use() < newest {
-            crate::cluster::schema_change::acknowledge_holds(&shared, &catalog, seen);
+            shardline_ddl::job::acknowledge_holds(&shared.ddl, &catalog, seen);
         }
         drop(catalog);
         let oldest = shared.meta.oldest_in_use();
@@ -431,7 +459,7 @@ async fn follow_catalog(shared: Arc<Shared>, stop: Shutdown) {
         if let Some(lease) = &*shared.lease.load() {
             lease.acknowledge(oldest);
             // A commit barrier must not catch a schema change halfway.
-            if !is_swapping && shared.schema_changes.at_rest.try_write().is_ok() {
+            if !is_swapping && shared.ddl.schema_changes.at_rest.try_write().is_ok() {
                 lease.admits_by(newest);
                 followed = newest;
             }

@@ -17,21 +17,18 @@ mod prepared_context;
 pub(crate) mod statements;
 
 use crate::{
-    cluster::{
-        context::Shared,
-        registry::{Kill, Registration},
-        worker::WorkerSlot,
-    },
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
+    cluster::context::Shared,
     execute::{Executor, client::Client},
 };
 use idle::IdleTimer;
 use prepared::Statements;
 use shardline_accounts::login::{LoginAttempt, SessionSlot};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
 use shardline_model::{er, id::Incarnation};
+use shardline_registry::{Kill, Registration, worker::WorkerSlot};
 use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, plan::TableName, router::Scratch};
 use shardline_stats::{SlowDetails, StatementEnd};
 use shardline_wire::{

@@ -140,6 +140,17 @@ fn is_row_by_row(token: &[u8]) -> bool {
     token.len() > ROW_BY_ROW.len() && digits(token) == digits(ROW_BY_ROW.as_bytes())
 }
 
+/// Whether this is one of the servers' system databases.
+pub fn is_system_database(name: &str) -> bool {
+    let system = ["information_schema", "mysql", "performance_schema", "sys"];
+    system.iter().any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Whether clients must not see this database.
+pub fn is_hidden_database(name: &str) -> bool {
+    is_own_schema(name.as_bytes())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

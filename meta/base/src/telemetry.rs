@@ -77,13 +77,16 @@ pub enum TelemetryError {
 }
 
 /// Log targets are module paths. These are the paths of earlier releases, and where their code is.
-const MOVED_TARGETS: [(&str, &str); 17] = [
+const MOVED_TARGETS: [(&str, &str); 20] = [
     ("shardline_proxy::distributed", "shardline_txn_driver"),
     ("shardline_proxy::backend", "shardline_backend"),
-    ("shardline_proxy::schema_change", "shardline_proxy::cluster::schema_change"),
+    ("shardline_proxy::schema_change", "shardline_ddl::job"),
+    ("shardline_proxy::cluster::schema_change", "shardline_ddl::job"),
+    ("shardline_proxy::cluster::collations", "shardline_ddl::shard::collations"),
     ("shardline_proxy::holds", "shardline_proxy::cluster::holds"),
     ("shardline_proxy::session::repeat", "shardline_proxy::session::pipeline::retry"),
-    ("shardline_proxy::session::ddl", "shardline_proxy::session::statements::ddl"),
+    ("shardline_proxy::session::ddl", "shardline_ddl::statement"),
+    ("shardline_proxy::session::statements::ddl", "shardline_ddl::statement"),
     ("shardline_proxy::session::commit", "shardline_proxy::execute::transaction::commit"),
     ("shardline_proxy::session::branches", "shardline_proxy::execute::transaction::branches"),
     ("shardline_console::local", "shardline_local"),

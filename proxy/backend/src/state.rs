@@ -291,6 +291,21 @@ impl SessionState {
         Ok(())
     }
 
+    /// Gives a session variable a value that it has had before, and that therefore fits.
+    pub fn restore_variable(&mut self, name: &str, value: Option<SqlLiteral>) {
+        match value {
+            _ if self.variable(name) == value.as_ref() => {}
+            Some(value) => drop(self.set_variable(name, value)),
+            None => self.set_variable_default(name),
+        }
+    }
+
+    /// Whether `foreign_key_checks` is on.
+    pub fn checks_foreign_keys(&self) -> bool {
+        let value = self.variable("foreign_key_checks").map(SqlLiteral::plain_text);
+        value.is_none_or(|value| value != "0" && !value.eq_ignore_ascii_case("OFF"))
+    }
+
     /// Records that a session variable was set to DEFAULT.
     pub fn set_variable_default(&mut self, name: &str) {
         let name = name.to_ascii_lowercase();

@@ -1,6 +1,13 @@
-//! The text side of schema changes: reads SHOW CREATE TABLE output, and derives the statements that
-//! shards get instead of the client's. No I/O.
+//! Schema changes. [`statement`] analyzes a client's statement and registers its change in the catalog,
+//! and a [`job`] applies it on the shards. They reach the proxy through [`Cluster`] and [`DdlSession`].
 
+mod host;
+pub mod job;
+pub mod memo;
+pub mod shard;
+pub mod statement;
+
+// These derive the statements that shards get instead of the client's. No I/O.
 pub mod alter;
 pub mod clauses;
 pub mod explicit_defaults;
@@ -23,3 +30,5 @@ pub mod sharding;
 pub mod spec;
 pub mod system_query;
 pub mod unique;
+
+pub use host::{Cluster, DdlExecutor, DdlSession, RegisterPrograms};

@@ -5,6 +5,7 @@
 
 mod accounts;
 mod cluster;
+pub mod failure;
 mod guard;
 mod objects;
 mod policy;

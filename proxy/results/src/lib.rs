@@ -1,7 +1,8 @@
 //! What the proxy builds for its clients rather than relays: result sets, the diagnostics area and
-//! result checksums. No I/O.
+//! result checksums. Only `stream` has I/O.
 
 pub mod answer;
 pub mod binary_row;
 pub mod checksum;
 pub mod diagnostics;
+pub mod stream;

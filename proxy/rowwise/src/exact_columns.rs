@@ -9,15 +9,6 @@ use shardline_model::{
 use shardline_programs::value::{DataType, TypedValue};
 use shardline_router::lexer::SqlMode;
 
-/// The parts of a column's definition as a CREATE TABLE in UTC needs them to store the same.
-#[derive(Clone, Debug, Default)]
-pub struct ExactColumn {
-    /// What follows `DEFAULT`, unless that is NULL.
-    pub default: Option<String>,
-    /// The literals of an `ENUM` or `SET`.
-    pub members: Vec<String>,
-}
-
 impl<H: Host> Run<'_, H> {
     /// Returns the default of the column at `at`; `None` if it has none.
     pub(crate) async fn default_of(
@@ -107,7 +98,7 @@ fn charset_of(column: &Column) -> Option<&str> {
     column.collation.as_deref().and_then(|it| it.split('_').next())
 }
 
-/// Makes a literal of an [`ExactColumn`] mean the same outside of its column's definition.
+/// Makes a literal of an exact definition mean the same outside of its column's definition.
 fn in_context(column: &Column, exact: String) -> String {
     let is_moment = exact.starts_with('\'') && !exact.starts_with("'0000");
     match charset_of(column) {

@@ -29,10 +29,10 @@ mod update_time;
 mod upsert;
 
 pub use constraints::no_parent;
-pub use exact_columns::ExactColumn;
 pub use local_parents::has_local_parents;
 
 use row::TableInfo;
+use shardline_codec::definition::ExactColumn;
 use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Column, Table},

@@ -1,13 +1,11 @@
 //! Allocates AUTO_INCREMENT values from per-table blocks reserved from the cluster's sequences. The
 //! values of one call are consecutive, as drivers expect within a statement.
 
-use super::memos::announce;
-use crate::error::SqlError;
+use shardline_ddl::memo::announce;
+use shardline_error::SqlError;
 use shardline_meta_client::{MetaClient, ReserveError};
-use shardline_model::id::Epoch;
-use shardline_model::id::TableId;
-use std::time::Duration;
-use std::{collections::HashMap, ops::Range, sync::Arc};
+use shardline_model::id::{Epoch, TableId};
+use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
 use tokio::sync::Mutex;
 
 /// This proxy's reserved blocks of AUTO_INCREMENT values, by table.

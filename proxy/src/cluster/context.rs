@@ -1,14 +1,15 @@
 //! State shared by all sessions of a proxy.
 
 use super::{
-    auto_increment::Sequences, holds::Holds, programs::ProcedureCache, registry::Registry,
-    schema_change::SchemaChanges, self_checks::SelfChecks,
+    auto_increment::Sequences, holds::Holds, programs::ProcedureCache, self_checks::SelfChecks,
 };
-use crate::{config::ProxyConfig, error::SqlError, telemetry::metrics::Metrics};
+use crate::{config::ProxyConfig, telemetry::metrics::Metrics};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use shardline_backend::PoolSet;
+use shardline_error::SqlError;
 use shardline_meta_client::{MetaClient, ProxyLease};
 use shardline_model::{id::ShardId, record::Records};
+use shardline_registry::Registry;
 use shardline_router::router::Router;
 use shardline_stats::Statistics;
 use shardline_txn_driver::Distributed;
@@ -30,7 +31,7 @@ pub(crate) struct Shared {
     /// The metadata service.
     pub(crate) meta: Arc<MetaClient>,
     /// The proxy's lease, if it has one.
-    pub(crate) lease: ArcSwapOption<ProxyLease>,
+    pub(crate) lease: Arc<ArcSwapOption<ProxyLease>>,
     /// Whether views and functions need a check even for accounts with all privileges.
     pub(crate) limited_definers: super::definers::LimitedDefiners,
     /// The planner and its plan cache.
@@ -67,8 +68,8 @@ pub(crate) struct Shared {
     pub(crate) binlog: shardline_cdc::ClusterBinlog,
     /// The state of the imports' routes.
     pub(crate) pass_through: shardline_passthrough::PassThrough,
-    /// The schema changes that this proxy drives.
-    pub(crate) schema_changes: SchemaChanges,
+    /// What schema changes use of all this, and their own state.
+    pub(crate) ddl: Arc<shardline_ddl::Cluster>,
 }
 
 /// What depends on the cluster's limits and settings. It is replaced whole when they change.

@@ -7,9 +7,9 @@
 //! times out releases the hold with a compare-and-set on the move's state. Either the cutover or
 //! the release wins, and all proxies see the same result.
 
-use super::{auto_increment::Sequences, context::Shared, registry::Registry, table_locks};
-use crate::error::SqlError;
+use super::{auto_increment::Sequences, context::Shared, table_locks};
 use shardline_base::Shutdown;
+use shardline_error::SqlError;
 use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
     catalog::Catalog,
@@ -20,6 +20,7 @@ use shardline_model::{
     schema::SchemaChange,
 };
 use shardline_passthrough::hold::{held_since, switching_databases};
+use shardline_registry::Registry;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{

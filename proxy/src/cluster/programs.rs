@@ -1,11 +1,11 @@
 //! The cache of parsed stored procedures.
 
-use crate::error::SqlError;
 use parking_lot::Mutex;
+use shardline_error::SqlError;
 use shardline_model::id::ShardId;
-use shardline_router::plan::Routine;
 use shardline_router::{
     lexer::SqlMode,
+    plan::Routine,
     procedure::{self, Procedure},
 };
 use std::{collections::HashMap, sync::Arc, time::Instant};

@@ -1,12 +1,9 @@
 //! Cluster-wide session listing and KILL. Each proxy tracks its own sessions and queries the rest.
 
-use super::{
-    context::Shared,
-    peers::PEER_USER,
-    registry::{COUNTER_BITS, Kill, SessionView},
-};
-use crate::error::SqlError;
+use super::{context::Shared, peers::PEER_USER};
+use shardline_error::SqlError;
 use shardline_model::id::ProxyId;
+use shardline_registry::{COUNTER_BITS, Kill, SessionView};
 use std::time::Duration;
 
 /// The query sent to other proxies; each returns only its own sessions.

@@ -1,7 +1,7 @@
 //! Proxy-wide handling of table locks: waits until all proxies honor a lock, or until a lock is
 //! released. Sessions implement the effect of locks on statements.
 
-use super::{context::Shared, registry::Registry};
+use super::context::Shared;
 use shardline_meta_client::rpc::{ClusterStatus, IncarnationState};
 use shardline_model::{
     catalog::Catalog,
@@ -9,6 +9,7 @@ use shardline_model::{
     id::Epoch,
     table_lock::{LockHolder, LockMode, TableLock},
 };
+use shardline_registry::Registry;
 use std::time::{Duration, Instant};
 
 /// How long to wait for all proxies to honor a lock before releasing it temporarily. The

@@ -1,12 +1,10 @@
 //! Runs the proxy's own statements on a shard, outside the session's transaction.
 
 use super::transaction::Access;
-use crate::{
-    error::failure::{BackendFailure, Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits, TextResult};
+use shardline_error::failure::{BackendFailure, Failure};
 use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_identifier};
 use shardline_repair::lost_commits::IndexState;
 use shardline_router::plan::ShardStatement;

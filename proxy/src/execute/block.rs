@@ -7,11 +7,11 @@ use super::{
     single::{Attempt, SingleRun, broken_off},
     transaction::{Access, Chain, Verb, write_set::WriteSetEntry},
 };
-use crate::error::{
+use shardline_backend::PooledConnection;
+use shardline_error::{
     SqlError,
     failure::{BackendFailure, Failure, server_error},
 };
-use shardline_backend::PooledConnection;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, StatementTraits};
 use shardline_txn_driver::{

@@ -7,14 +7,12 @@ use super::{
     single::{Attempt, ForwardedResponse, SingleRun},
     transaction::{Access, write_set::WriteSetEntry},
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{BackendError, PooledConnection, TextLimits, TextResult};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
+};
 use shardline_model::time_zone_log;
 use shardline_router::plan::StatementTraits;
 use shardline_txn::{

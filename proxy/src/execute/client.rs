@@ -1,14 +1,12 @@
 //! The client side of a session: its connection, its capabilities, and writing responses to it.
 
-use crate::{
-    cluster::registry::KillSwitch,
-    error::{
-        SqlError,
-        failure::{ClientLost, WRITE_TIMEOUT},
-    },
-};
 use bytes::Bytes;
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, WRITE_TIMEOUT},
+};
 use shardline_model::er;
+use shardline_registry::KillSwitch;
 use shardline_txn_driver::ticket::{Ticket, Unconfirmed};
 use shardline_wire::{
     capability::Capabilities,

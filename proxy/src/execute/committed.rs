@@ -6,15 +6,13 @@ use super::{
     single::{ForwardedResponse, SingleRun},
     transaction::{Access, Chain, Verb},
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, PacketResponse, PooledConnection, TextLimits};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
+};
 use shardline_model::{er, id::ShardId};
 use shardline_txn::{
     lock_key::LockCheck,

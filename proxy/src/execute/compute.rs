@@ -23,12 +23,9 @@ use super::{
     single::SingleRun,
     transaction::{Chain, Verb},
 };
-use crate::{
-    cluster::context::Shared,
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-};
+use crate::{cluster::context::Shared, execute::Executor};
 use shardline_backend::{ConnClass, ConnRequest};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::id::ShardId;
 use shardline_router::plan::Compute;
 use shardline_stats::Phase;

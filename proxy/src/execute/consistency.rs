@@ -7,7 +7,7 @@ use super::{
     snapshots::SnapshotScope,
     transaction::{Chain, Verb},
 };
-use crate::error::{SqlError, failure::Failure};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_txn::lock_key::LockCheck;
 use shardline_txn_driver::{

@@ -1,13 +1,11 @@
 //! Distributes a client's LOAD DATA file: each shard requests a file and receives its own lines.
 
 use super::write::{AnsweredPart, SentPart};
-use crate::{
-    error::failure::{BackendFailure, ClientLost, server_error},
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use shardline_backend::{BackendError, PooledConnection};
+use shardline_error::failure::{BackendFailure, ClientLost, server_error};
 use shardline_model::id::ShardId;
 use shardline_txn_driver::open::BackendThread;
 use shardline_wire::{

@@ -3,7 +3,7 @@
 //! own can try all shards at once, and start again in order if a row is locked.
 
 use super::Executor;
-use crate::error::failure::Failure;
+use shardline_error::failure::Failure;
 use shardline_model::er;
 
 /// Makes a MariaDB statement fail instead of waiting for a row lock. MySQL has no such setting.

@@ -1,7 +1,7 @@
 //! A client's statement as sent to a shard: a text query or a prepared statement execution.
 
-use super::answer::Protocol;
 use shardline_backend::{BackendConnection, BackendError};
+use shardline_results::answer::Protocol;
 use shardline_wire::{
     command::Command,
     statement::{CURSOR_NONE, LongData, Parameter, ParameterType, encode_execute},

@@ -1,6 +1,7 @@
 //! The steps of a statement, as EXPLAIN ANALYZE SHARDING reports them.
 
-use super::{Executor, answer::Table};
+use super::Executor;
+use shardline_results::answer::Table;
 use shardline_router::plan::ShardStatement;
 use shardline_wire::meter::{Meter, Traffic};
 use std::time::Instant;

@@ -1,13 +1,7 @@
 //! Reads back what a statement changed on its backend connection: variables, FOUND_ROWS() and
 //! LAST_INSERT_ID().
 
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, ClientLost, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{
     BackendConnection, BackendError, TextLimits, TextResult,
@@ -15,10 +9,13 @@ use shardline_backend::{
         Names, SessionState, SqlLiteral, StateError, system_variable_literal, user_variable_literal,
     },
 };
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, ClientLost, Failure},
+};
 use shardline_model::sql::{quote_identifier, quote_standard_string};
-use shardline_router::lexer::contains_ignoring_case;
 use shardline_router::{
-    lexer::{Lexer, SqlMode, TokenKind},
+    lexer::{Lexer, SqlMode, TokenKind, contains_ignoring_case},
     template::INSERT_ID_VARIABLE,
 };
 use shardline_wire::session_track::SessionChange;
@@ -373,12 +370,6 @@ pub(crate) fn first_value(result: &TextResult) -> Option<Bytes> {
 
 pub(crate) fn state_error(error: StateError) -> SqlError {
     SqlError::not_supported(error.to_string(), "set fewer or shorter variables in one session")
-}
-
-impl From<SqlError> for BackendFailure {
-    fn from(error: SqlError) -> Self {
-        BackendFailure::Told(error)
-    }
 }
 
 /// Returns the distinct, lowercase names of the user variables in a statement.

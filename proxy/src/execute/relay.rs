@@ -2,12 +2,10 @@
 //! more is read from the backend until the client has accepted the previous bytes.
 
 use super::client::Client;
-use crate::{
-    cluster::registry::{Kill, KillSwitch},
-    error::failure::ClientLost,
-};
 use bytes::{Bytes, BytesMut};
+use shardline_error::failure::ClientLost;
 use shardline_governor::Governed;
+use shardline_registry::{Kill, KillSwitch};
 use shardline_router::plan::DERIVED_TABLE;
 use shardline_wire::{
     capability::Capabilities,

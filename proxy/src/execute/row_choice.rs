@@ -1,12 +1,11 @@
 //! Finds and locks a statement's rows before it runs: the first rows of a sharded table, or those
 //! with given values of a unique key.
 
-use super::{
-    Executor, answer::Protocol, compute::scratch::unreadable, outgoing::Outgoing, scatter::Sources,
-};
-use crate::error::{SqlError, failure::Failure};
+use super::{Executor, compute::scratch::unreadable, outgoing::Outgoing, scatter::Sources};
 use shardline_backend::state::SqlLiteral;
 use shardline_compute::row_choice::{self, Counts, TaggedRow};
+use shardline_error::{SqlError, failure::Failure};
+use shardline_results::answer::Protocol;
 use shardline_router::plan::{
     ChosenRows, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement,
 };

@@ -5,24 +5,22 @@ mod send;
 
 use super::{
     Position,
-    answer::{Protocol, header_packets},
     lock_order::NoWait,
     outgoing::{Outgoing, Parameters},
     relay::{FLUSH_BYTES, Interruption, interruption},
     statement::Statement,
     transaction::Access,
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{Cancellation, PooledConnection};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
+};
 use shardline_merge::{MergeError, MergeLimits, Merger, NeededSource, RowFormat, Step};
 use shardline_model::id::ShardId;
+use shardline_results::answer::{Protocol, header_packets};
 use shardline_router::plan::Scatter;
 use shardline_stats::Phase;
 use shardline_wire::{

@@ -3,10 +3,9 @@
 use crate::{
     cluster::self_checks::SampleRatio,
     config::{Limits, ProxyConfig},
-    error::SqlError,
 };
 use shardline_backend::config::ReadFrom;
-use shardline_router::reserved;
+use shardline_error::SqlError;
 use std::time::Duration;
 
 pub(crate) use crate::config::ReadConsistency;
@@ -18,9 +17,6 @@ pub(crate) const SELF_CHECK: &str = "shardline_self_check_ratio";
 const READ_LAG_USUAL: Duration = Duration::from_secs(1);
 /// Maximum value of `shardline_read_lag_ms`: 1 day.
 const READ_LAG_MS_MAX: u64 = 86_400_000;
-
-/// Databases that exist on every server and are not in the catalog.
-const SYSTEM_DATABASES: [&str; 4] = ["information_schema", "mysql", "performance_schema", "sys"];
 
 /// A session's values of the `shardline_*` variables.
 #[derive(Clone, Debug, Default)]
@@ -163,16 +159,6 @@ pub(crate) fn boolean(value: &str) -> Option<bool> {
         "0" | "off" | "false" | "default" => Some(false),
         _ => None,
     }
-}
-
-/// Whether this is one of the servers' system databases.
-pub(crate) fn is_system_database(name: &str) -> bool {
-    SYSTEM_DATABASES.iter().any(|system| system.eq_ignore_ascii_case(name))
-}
-
-/// Whether clients must not see this database.
-pub(crate) fn is_hidden_database(name: &str) -> bool {
-    reserved::is_own_schema(name.as_bytes())
 }
 
 #[cfg(test)]

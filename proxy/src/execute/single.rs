@@ -6,16 +6,14 @@ use super::{
     relay::{ActiveRelay, ColumnOverrides, Relay, RelayFailure, RelayProgress},
     transaction::{Access, branches::QueuedPreamble},
 };
-use crate::{
-    cluster::schema::WARNINGS_SQL,
-    error::{
-        SqlError,
-        failure::{BackendFailure, ClientLost, Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{BackendConnection, Cancellation, PooledConnection, TextResult};
+use shardline_ddl::shard::definition::WARNINGS_SQL;
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, ClientLost, Failure, server_error},
+};
 use shardline_model::{er, id::ShardId};
 use shardline_router::plan::{InsertId, StatementTraits};
 use shardline_wire::{
@@ -87,7 +85,7 @@ pub(crate) enum Attempt {
     /// The response was forwarded, or its end packet is still to be sent.
     Answered(ForwardedResponse),
     /// The backend rejected a command sent before the statement.
-    ServerError(crate::error::SqlError),
+    ServerError(shardline_error::SqlError),
     /// The backend connection was lost.
     Lost(String, RelayProgress),
     /// The client disconnected.
@@ -437,7 +435,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let capabilities = connection.capabilities();
         let unreadable = |error: shardline_wire::DecodeError| {
-            crate::error::SqlError::internal(format!(
+            shardline_error::SqlError::internal(format!(
                 "cannot decode the response from a shard: {error}"
             ))
         };
@@ -575,7 +573,9 @@ pub(crate) fn is_beyond_rows(offset: u32, end: &ResponseSummary) -> bool {
 pub(crate) fn broken_off(sent: RelayProgress, failure: Failure) -> Failure {
     match sent {
         RelayProgress::Nothing | RelayProgress::Packets => failure,
-        RelayProgress::Broken => Failure::Client(crate::error::failure::ClientLost::ResultBroken),
+        RelayProgress::Broken => {
+            Failure::Client(shardline_error::failure::ClientLost::ResultBroken)
+        }
     }
 }
 

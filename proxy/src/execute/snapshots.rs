@@ -7,12 +7,12 @@ use super::{
     settings::ReadConsistency,
     transaction::{Access, Chain, Verb},
 };
-use crate::error::{
+use futures_util::future::join_all;
+use shardline_backend::{BackendError, PooledConnection, TextLimits};
+use shardline_error::{
     SqlError,
     failure::{BackendFailure, Failure},
 };
-use futures_util::future::join_all;
-use shardline_backend::{BackendError, PooledConnection, TextLimits};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_txn::{lock_key::LockCheck, sql};
 use shardline_txn_driver::{

@@ -2,16 +2,14 @@
 //! [`shardline_passthrough::triggers`].
 
 use super::Executor;
-use crate::{
-    cluster::{memos::SchemaVersion, schema::texts},
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-};
 use shardline_backend::{
     BackendConnection, TextLimits,
     state::{Names, SessionState},
+};
+use shardline_ddl::{memo::SchemaVersion, shard::definition::texts};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
 };
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_passthrough::triggers::{ProgramUses, TriggerEffects, triggers_query};

@@ -19,15 +19,15 @@ use super::{
     transaction::{Access, write_set::WriteSetEntry},
     write::WriteSteps,
 };
-use crate::error::{
-    SqlError,
-    failure::{BackendFailure, Failure, server_error},
-};
 use bytes::Bytes;
 use ids::Placeholders;
 use shardline_backend::{
     TextLimits,
     state::{SessionState, SqlLiteral},
+};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
 };
 use shardline_model::{catalog::Catalog, er, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, StagedWrite};

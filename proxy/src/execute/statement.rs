@@ -2,13 +2,13 @@
 
 use super::{
     Position,
-    answer::Protocol,
     outgoing::{Outgoing, Parameters},
     relay::ColumnOverrides,
     single::SingleRun,
     statement_context::StatementContext,
 };
 use shardline_model::{id::ShardId, key::Literal};
+use shardline_results::answer::Protocol;
 use shardline_router::plan::{ShardSql, Single};
 
 /// A statement with its parameters.

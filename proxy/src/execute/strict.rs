@@ -1,11 +1,9 @@
 //! Opens snapshots of all shards behind a commit barrier, while no proxy admits commits
 //! (`shardline_read_consistency = strict`).
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::PooledConnection;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_txn_driver::{
     barrier::{NoBarrier, TURN_TIMEOUT},
     reads::DeadlineBackoff,

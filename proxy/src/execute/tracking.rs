@@ -1,14 +1,13 @@
 //! Session state tracking for state that the proxy sets itself. Servers report their own changes.
 //! Also sends the notes and result sets that the proxy produces.
 
-use super::{
-    Executor, Position,
+use super::{Executor, Position, settings::boolean};
+use bytes::Bytes;
+use shardline_error::failure::Failure;
+use shardline_results::{
     answer::{Protocol, Table},
     diagnostics::Level,
-    settings::boolean,
 };
-use crate::error::failure::Failure;
-use bytes::Bytes;
 use shardline_wire::session_track::SessionChange;
 
 impl Executor {

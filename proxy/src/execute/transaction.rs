@@ -23,7 +23,7 @@ mod substatement;
 pub(crate) mod temporary;
 pub(crate) mod write_set;
 
-use crate::error::SqlError;
+use shardline_error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::plan::StatementTraits;
 use shardline_txn_driver::{announce::WatchedRead, snapshot::TxnSnapshot};

@@ -5,7 +5,6 @@ mod upsert;
 
 use super::{
     Position,
-    diagnostics::{add_infos, renumber},
     load::LinesByShard,
     lock_order::NO_WAIT,
     transaction::{
@@ -14,13 +13,12 @@ use super::{
         savepoint_sql,
     },
 };
-use crate::{
-    error::failure::{BackendFailure, Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
+use shardline_error::failure::{BackendFailure, Failure};
 use shardline_model::{catalog::Catalog, er, id::ShardId};
+use shardline_results::diagnostics::{add_infos, renumber};
 use shardline_router::plan::{
     AffectedRows, ChosenRows, InsertId, ShardStatement, UpsertAttempt, Write,
 };

@@ -1,10 +1,9 @@
 //! Shard key advisor. Replans a table's observed statements against hypothetical catalogs, each of
 //! which shards the table by one candidate column.
 
-use crate::{
-    error::SqlError,
-    session::statements::{ddl::admin::check_reshard, show::plan_alone},
-};
+use crate::session::statements::show::plan_alone;
+use shardline_ddl::statement::admin::check_reshard;
+use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Table},
     change::{Change, ChangeError},

@@ -1,17 +1,17 @@
 //! The lifecycle of a client connection: registration, assignment to a thread, login and session.
 
 use crate::{
-    cluster::{
-        context::Shared,
-        registry::Registration,
-        worker::{WorkerSlot, Workers},
-    },
-    error::SqlError,
+    cluster::context::Shared,
     execute::client::Client,
     session::{AuthenticatedClient, Session},
 };
 use shardline_base::{Policy, Shutdown, Tasks};
+use shardline_error::SqlError;
 use shardline_model::import::ImportRoute;
+use shardline_registry::{
+    Registration,
+    worker::{WorkerSlot, Workers},
+};
 use shardline_wire::{
     Connection, ErrPacket,
     capability::Capabilities,

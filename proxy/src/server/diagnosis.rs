@@ -2,8 +2,9 @@
 //! and Shardline's own tables on the shards.
 
 use super::handle::{ProxyHandle, StringTable, seen};
-use crate::{error::SqlError, session::statements::transactions};
+use crate::session::statements::transactions;
 use shardline_audit::SqlAudit;
+use shardline_error::SqlError;
 use shardline_governor::RuleHits;
 use shardline_model::id::ShardId;
 use shardline_router::plan::ResolveChoice;
@@ -59,7 +60,7 @@ impl ProxyHandle {
     ) -> Result<StringTable, SqlError> {
         match transactions::resolve_transaction(self.shared(), xid, choice, shard).await {
             Ok(table) => Ok(seen(table)),
-            Err(crate::error::failure::Failure::Sql(error)) => Err(error),
+            Err(shardline_error::failure::Failure::Sql(error)) => Err(error),
             Err(_) => Err(SqlError::internal("cannot resolve the transaction")),
         }
     }

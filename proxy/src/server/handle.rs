@@ -8,18 +8,16 @@ use crate::{
     cluster::{
         context::Shared,
         peers::{OwnLogin, PeerAnswer},
-        registry::{self, Kill},
         sessions::is_question,
     },
-    error::SqlError,
-    session::statements::{
-        ddl::{admin, temporary_row_id},
-        show, transactions,
-    },
+    session::statements::{show, transactions},
 };
 use futures_util::future::BoxFuture;
+use shardline_ddl::statement::{admin, temporary_row_id};
+use shardline_error::SqlError;
 use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId, TableId};
+use shardline_registry::Kill;
 use shardline_router::{
     digest::Digest, lexer::SqlMode, plan::TableName, template::StatementDigest, view::SessionView,
 };
@@ -204,7 +202,7 @@ impl ProxyHandle {
     /// # Errors
     /// A shard rejects it, or another schema change does not finish in time.
     pub async fn create_database(&self, name: &str) -> Result<(), SqlError> {
-        admin::create_database(&self.shared, name).await
+        admin::create_database(&self.shared.ddl, name).await
     }
 
     /// Restores an entry of the recycle bin as the table `name` of its former database.
@@ -212,7 +210,7 @@ impl ProxyHandle {
     /// # Errors
     /// The name is taken, or the table's rows are no longer all in the cluster.
     pub async fn undrop(&self, id: u64, name: &str) -> Result<(), SqlError> {
-        crate::session::statements::ddl::recycle::undrop(&self.shared, id, name).await
+        shardline_ddl::statement::recycle::undrop(&self.shared.ddl, id, name).await
     }
 
     /// Starts a job that reshards a table by a sharding clause, and returns the job id.
@@ -226,7 +224,7 @@ impl ProxyHandle {
         clause: &str,
     ) -> Result<JobId, SqlError> {
         let table = TableName { database: database.to_owned(), table: table.to_owned() };
-        admin::start_reshard(&self.shared, &table, clause).await
+        admin::start_reshard(&self.shared.ddl, &table, clause).await
     }
 
     /// Undoes what only a table's reshard needed, once all its rows are in place. A failure is logged,
@@ -234,7 +232,7 @@ impl ProxyHandle {
     pub fn end_reshard(&self, table: TableId) -> BoxFuture<'static, ()> {
         let shared = self.shared.clone();
         Box::pin(async move {
-            if let Err(error) = temporary_row_id::release(&shared, table).await {
+            if let Err(error) = temporary_row_id::release(&shared.ddl, table).await {
                 let error = error.message_text();
                 tracing::warn!(%table, %error, "a single table keeps its invisible primary key");
             }
@@ -242,11 +240,11 @@ impl ProxyHandle {
     }
 }
 
-fn seen_sessions(sessions: Vec<registry::SessionView>) -> Vec<SessionSnapshot> {
+fn seen_sessions(sessions: Vec<shardline_registry::SessionView>) -> Vec<SessionSnapshot> {
     let mut digest = Digest::new();
-    let seen = |session: registry::SessionView| SessionSnapshot {
+    let seen = |session: shardline_registry::SessionView| SessionSnapshot {
         statement: masked(&session.statement, &mut digest),
-        digest: (1..registry::STATEMENT_BYTES_MAX)
+        digest: (1..shardline_registry::STATEMENT_BYTES_MAX)
             .contains(&session.statement.len())
             .then(|| StatementDigest::new(&digest.text, session.database.as_deref()).key),
         id: session.id,
@@ -273,7 +271,7 @@ fn masked(statement: &[u8], digest: &mut Digest) -> Option<String> {
     }
 }
 
-pub(super) fn seen(table: crate::execute::answer::Table) -> StringTable {
+pub(super) fn seen(table: shardline_results::answer::Table) -> StringTable {
     let columns = table.columns.iter();
     let text = |value: Vec<u8>| String::from_utf8_lossy(&value).into_owned();
     let row = |row: Vec<Option<Vec<u8>>>| row.into_iter().map(|value| value.map(text)).collect();

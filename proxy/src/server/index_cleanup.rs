@@ -1,7 +1,8 @@
 //! Drops global indexes whose backfill was abandoned.
 
-use crate::{cluster::context::Shared, session::statements::ddl};
+use crate::cluster::context::Shared;
 use shardline_base::Shutdown;
+use shardline_ddl::statement;
 use shardline_model::{
     catalog::Catalog,
     change::Change,
@@ -43,13 +44,15 @@ impl AbandonedIndexes {
 
 /// Drops an abandoned global index.
 async fn drop_left(shared: &Arc<Shared>, index: &GlobalIndex, me: Incarnation) {
-    let Some(new) = ddl::global_index::abandoned(&shared.meta.catalog(), index, me) else { return };
+    let Some(new) = statement::global_index::abandoned(&shared.meta.catalog(), index, me) else {
+        return;
+    };
     if let Ok(applied) = shared.meta.propose(Change::BeginSchemaChange(Box::new(new))).await
         && let Some(id) = applied.first_move
     {
         tracing::info!(index = index.name, "dropping a global index whose backfill was abandoned");
-        crate::cluster::schema_change::begin(
-            shared,
+        shardline_ddl::job::begin(
+            &shared.ddl,
             id,
             me,
             Instant::now() + DROP_MAX,
@@ -66,7 +69,7 @@ pub(super) async fn run(shared: Arc<Shared>, stop: Shutdown) {
     let mut left = AbandonedIndexes::default();
     while stop.or(tokio::time::sleep(PAUSE)).await.is_some() {
         let Some(lease) = shared.lease.load_full().filter(|one| one.valid()) else { continue };
-        if let Err(error) = ddl::admin::record_details(&shared).await {
+        if let Err(error) = statement::admin::record_details(&shared.ddl).await {
             tracing::debug!(%error, "cannot record the foreign keys of existing tables yet");
         }
         let abandoned = left.look(&shared.meta.catalog());

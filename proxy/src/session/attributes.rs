@@ -1,8 +1,8 @@
 //! Query attributes. They are not forwarded to shards; `traceparent` links a statement to a trace.
 
 use super::Session;
-use crate::error::SqlError;
 use bytes::Bytes;
+use shardline_error::SqlError;
 use shardline_wire::{
     DecodeError,
     attributes::{QueryAttributes, split_execute},

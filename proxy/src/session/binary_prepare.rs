@@ -8,27 +8,22 @@ use super::{
     prepared_context::PreparedContext,
     statements::sql_prepare::with_values,
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::{
-        Position,
-        answer::{Protocol, header_packets},
-        outgoing::Parameters,
-        settings::is_hidden_database,
-        statement::Statement,
-        statement_context::StatementContext,
-    },
+use crate::execute::{
+    Position, outgoing::Parameters, statement::Statement, statement_context::StatementContext,
 };
 use bytes::Bytes;
 use shardline_backend::BackendStatement;
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{catalog::Catalog, er, sql::quote_identifier};
+use shardline_results::answer::{Protocol, header_packets};
 use shardline_router::{
     lexer::Lexer,
     plan::{Plan, Rewrite, SessionStatement, TableName},
     privileges::PrivilegeRequirement,
+    reserved::is_hidden_database,
     router::Scratch,
     template::BindInput,
 };

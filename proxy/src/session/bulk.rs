@@ -1,17 +1,16 @@
 //! COM_STMT_BULK_EXECUTE. A single-row INSERT with many parameter rows becomes one multi-row
 //! INSERT; other DML runs once per parameter row, as on a server.
 
-use super::statements::procedure::inner::inner;
 use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
     parameters,
     prepared::{SessionPreparedStatement, TextSyntax},
+    statements::procedure::inner::inner,
 };
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Position, answer::Protocol, statement::Statement},
-};
+use crate::execute::{Position, statement::Statement};
+use shardline_error::{SqlError, failure::Failure};
+use shardline_results::answer::Protocol;
 use shardline_router::{
     lexer::{Lexer, TokenKind, Tokens},
     template::literal_sql,

@@ -1,16 +1,17 @@
 //! Handling of the client character set.
 
 use super::Session;
-use crate::{
-    cluster::peers::PEER_USER,
-    error::{SqlError, failure::Failure},
-};
+use crate::cluster::peers::PEER_USER;
 use data_encoding::HEXUPPER;
 use shardline_backend::state::{Names, SqlLiteral};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::session_defaults::PLAIN_SQL_MODE;
-use shardline_router::lexer::multibyte::{AsciiUnsafeCharset, TranscodeError};
 use shardline_router::{
-    lexer::{Lexer, SqlMode, raw_string::RawString},
+    lexer::{
+        Lexer, SqlMode,
+        multibyte::{AsciiUnsafeCharset, TranscodeError},
+        raw_string::RawString,
+    },
     naming,
     router::check_charset,
 };

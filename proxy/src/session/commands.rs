@@ -2,16 +2,17 @@
 
 use super::{Session, pipeline, prepared::Statements, statements::binlog};
 use crate::{
-    cluster::{peers::PEER_USER, registry::Kill},
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
-    execute::{Position, settings, statement::Statement},
+    cluster::peers::PEER_USER,
+    execute::{Position, statement::Statement},
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState};
-use shardline_router::{plan::SessionList, router::pieces};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
+use shardline_registry::Kill;
+use shardline_router::{plan::SessionList, reserved, router::pieces};
 use shardline_txn_driver::announce::link;
 use shardline_wire::{
     OkPacket,
@@ -105,7 +106,7 @@ impl Session {
                 self.answer_ok()
             }
             Command::ProcessInfo => {
-                let protocol = crate::execute::answer::Protocol::Text;
+                let protocol = shardline_results::answer::Protocol::Text;
                 Box::pin(self.show_sessions(
                     SessionList::Processes { full: false },
                     protocol,
@@ -258,11 +259,11 @@ impl Session {
 
     /// Sets the default database.
     pub(crate) fn use_database(&mut self, name: &str) -> Result<(), SqlError> {
-        if !settings::is_system_database(name) && !self.exec.catalog().databases.contains_key(name)
+        if !reserved::is_system_database(name) && !self.exec.catalog().databases.contains_key(name)
         {
             return Err(SqlError::unknown_database(name));
         }
-        if settings::is_hidden_database(name) {
+        if reserved::is_hidden_database(name) {
             return Err(SqlError::unknown_database(name));
         }
         self.check_reach(name, &self.exec.catalog())?;

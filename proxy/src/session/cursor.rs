@@ -2,11 +2,9 @@
 //! statements in between. As on a server, the whole result is materialized when the cursor opens.
 
 use super::{Session, prepared::SessionPreparedStatement};
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Position, relay::FLUSH_BYTES},
-};
+use crate::execute::{Position, relay::FLUSH_BYTES};
 use bytes::BytesMut;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 use shardline_wire::{
     Capabilities, OkPacket, Status, column,

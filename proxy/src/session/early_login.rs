@@ -2,10 +2,8 @@
 //! mode are guessed, so its statements wait for the real ones.
 
 use super::Session;
-use crate::{
-    cluster::context::Shared,
-    error::{SqlError, failure::Failure},
-};
+use crate::cluster::context::Shared;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_router::lexer::SqlMode;
 use shardline_wire::command::Command;
 use std::time::Duration;

@@ -1,13 +1,10 @@
 //! Completes a login: the checks beyond the password, the session's identity, and the audit entry.
 
 use super::Session;
-use crate::{
-    cluster::peers::PEER_USER,
-    error::{SqlError, failure::ClientLost},
-    execute::Position,
-};
+use crate::{cluster::peers::PEER_USER, execute::Position};
 use shardline_accounts::login::{LoginAttempt, is_password_expired};
 use shardline_base::unix_s;
+use shardline_error::{SqlError, failure::ClientLost};
 use shardline_governor::Governed;
 use shardline_model::account::AccountName;
 use shardline_wire::OkPacket;

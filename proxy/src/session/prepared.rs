@@ -1,8 +1,9 @@
 //! A session's prepared statements: ids, SQL, parameter types and long data. Bounded; no I/O.
 
 use super::{cursor::Cursor, prepared_context::PreparedContext};
-use crate::{config::Limits, error::SqlError, execute::Executor};
+use crate::{config::Limits, execute::Executor};
 use bytes::Bytes;
+use shardline_error::SqlError;
 use shardline_model::id::Epoch;
 use shardline_router::{
     lexer::SqlMode,

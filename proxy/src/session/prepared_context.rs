@@ -88,7 +88,8 @@ impl PreparedContext {
 
     fn set_sql_mode(&self, exec: &mut Executor) -> Option<(Option<SqlLiteral>, SqlMode)> {
         let own = exec.state.variable("sql_mode").cloned();
-        let [prepared, current] = [&self.sql_mode, &own].map(|it| mode_names(exec, it.as_ref()));
+        let [prepared, current] = [&self.sql_mode, &own]
+            .map(|it| exec.shared.distributed.server_defaults.mode_names(it.as_ref()));
         let names = execution_mode(&prepared, &current, exec.mode.is_mariadb())?;
         let mode = exec.mode.changed_to(&names).ok()?;
         exec.state.set_variable("sql_mode", SqlLiteral::text(names.as_bytes(), None).ok()?).ok()?;
@@ -124,15 +125,4 @@ fn switch_database(exec: &mut Executor, database: Option<&str>) -> Option<Box<st
     let before = exec.state.database().filter(|before| *before != database)?.into();
     exec.state.set_database(Some(database));
     Some(before)
-}
-
-/// The value of `sql_mode` as a server prints it.
-pub(super) fn mode_names(exec: &Executor, value: Option<&SqlLiteral>) -> String {
-    let default = || exec.shared.distributed.server_defaults.plain_mode();
-    match value {
-        None => default(),
-        // The expression for a client that logs in with CLIENT_IGNORE_SPACE.
-        Some(value) if value.as_str().starts_with("CONCAT(") => default() + ",IGNORE_SPACE",
-        Some(value) => value.plain_text().into_owned(),
-    }
 }

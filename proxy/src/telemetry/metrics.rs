@@ -1,8 +1,8 @@
 //! Cached handles to the proxy's metrics. A lookup by name would cost more than the rest of a
 //! statement's bookkeeping.
 
-use crate::error::SqlError;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+use shardline_error::SqlError;
 use shardline_router::plan::Plan;
 use std::{
     sync::atomic::{AtomicU64, Ordering},

@@ -3,6 +3,7 @@
 use crate::{Distributed, isolation::Isolation};
 use futures_util::{StreamExt, stream::FuturesOrdered};
 use parking_lot::Mutex;
+use shardline_backend::state::SqlLiteral;
 use shardline_base::Shutdown;
 use shardline_model::{replay::is_unlogged, session_defaults::SYNTAX_MODES};
 use std::{
@@ -64,6 +65,18 @@ impl ServerDefaults {
         let mode = self.sql_mode.borrow();
         let names = mode.iter().flat_map(|it| it.split(','));
         Vec::from_iter(names.filter(|it| !SYNTAX_MODES.contains(it))).join(",")
+    }
+
+    /// The value of a session's `sql_mode` as a server prints it.
+    pub fn mode_names(&self, value: Option<&SqlLiteral>) -> String {
+        match value {
+            None => self.plain_mode(),
+            // The expression for a client that logs in with CLIENT_IGNORE_SPACE.
+            Some(value) if value.as_str().starts_with("CONCAT(") => {
+                self.plain_mode() + ",IGNORE_SPACE"
+            }
+            Some(value) => value.plain_text().into_owned(),
+        }
     }
 
     /// Whether a variable that the binary log omits has this value on the servers.

@@ -34,6 +34,15 @@ const ENTER: &str = "SET @shardline_mode = @@sql_mode, @shardline_zone = @@time_
 const LEAVE: &str = "SET sql_mode = @shardline_mode, time_zone = @shardline_zone, \
      character_set_results = @shardline_results, sql_quote_show_create = @shardline_quote";
 
+/// The parts of a column's definition as a CREATE TABLE in UTC needs them to store the same.
+#[derive(Clone, Debug, Default)]
+pub struct ExactColumn {
+    /// What follows `DEFAULT`, unless that is NULL.
+    pub default: Option<String>,
+    /// The literals of an `ENUM` or `SET`.
+    pub members: Vec<String>,
+}
+
 /// A base table or a sequence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSchema {

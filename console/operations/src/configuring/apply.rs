@@ -18,6 +18,7 @@ use shardline_config::{
     seed,
     step::{Step, StepAction, StepKind},
 };
+use shardline_error::SqlError;
 use shardline_model::{
     access::Scope,
     catalog::{Catalog, Table},
@@ -26,7 +27,6 @@ use shardline_model::{
     roles::LoginPolicy,
     supervision::FailoverPolicy,
 };
-use shardline_proxy::error::SqlError;
 use std::sync::Arc;
 
 /// A request to apply a configuration.

@@ -6,13 +6,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::error::{OperationError, Problem};
 use shardline_model::{catalog::Catalog, er};
-use shardline_proxy::{
-    cluster::registry::{COUNTER_BITS, Kill},
-    server::{
-        handle::{ProxyHandle, SessionSnapshot},
-        plans::ServerPlan,
-    },
+use shardline_proxy::server::{
+    handle::{ProxyHandle, SessionSnapshot},
+    plans::ServerPlan,
 };
+use shardline_registry::{COUNTER_BITS, Kill};
 use shardline_stats::{DigestStat, Point, SlowStatement};
 use std::{collections::BTreeMap, time::Duration};
 

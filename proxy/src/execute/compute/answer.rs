@@ -6,15 +6,13 @@ use super::{
     super::single::{Attempt, ForwardedResponse, SingleRun, broken_off},
     scratch::ComputeConnection,
 };
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::state::SessionState;
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure, server_error},
+};
 use shardline_model::er;
 use shardline_router::plan::InsertId;
 use shardline_wire::{

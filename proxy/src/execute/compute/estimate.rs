@@ -1,8 +1,10 @@
 //! Row estimates from the servers. They only tune how rows are fetched, and never affect a result.
 
-use crate::{cluster::memos::SchemaVersion, error::failure::Failure, execute::Executor};
+use crate::execute::Executor;
 use shardline_backend::TextLimits;
 use shardline_compute::fetch_order::{FetchOrder, MANY_ROWS};
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::failure::Failure;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Compute, FullCopyLocation};
 

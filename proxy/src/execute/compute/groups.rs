@@ -4,11 +4,10 @@ use super::{
     super::{outgoing::Outgoing, relay::ColumnOverrides, scatter::Sources},
     scratch::ComputeConnection,
 };
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Executor, answer::Protocol},
-};
+use crate::execute::Executor;
 use shardline_backend::state::{Names, SessionState, StateError};
+use shardline_error::{SqlError, failure::Failure};
+use shardline_results::answer::Protocol;
 use shardline_router::plan::{ColumnCodec, DERIVED_TABLE, Fetch, FetchColumn, MergedGroupsTable};
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},

@@ -2,11 +2,7 @@
 
 use super::{fill::LoadTarget, scratch::ComputeConnection};
 use crate::{
-    cluster::{
-        memos::{DefinitionRow, SchemaVersion},
-        schema::full_name,
-    },
-    error::{SqlError, failure::Failure},
+    cluster::memos::DefinitionRow,
     execute::{Executor, relay::ColumnOverrides},
 };
 use shardline_backend::TextLimits;
@@ -14,6 +10,8 @@ use shardline_compute::{
     fetch_order::{FetchOrder, MANY_ROWS, ScanAction, ScanId},
     keys::BATCH_MAX,
 };
+use shardline_ddl::{memo::SchemaVersion, spec::full_name};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::id::ShardId;
 use shardline_router::{
     FunctionDefinition, narrow_function_reads,

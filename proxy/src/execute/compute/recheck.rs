@@ -1,12 +1,10 @@
 //! Re-executes a completed read as a compute plan, for the self-check.
 
-use crate::{
-    error::failure::Failure,
-    execute::{Executor, single::SingleRun},
-    telemetry::checksum::ResultChecksum,
-};
+use crate::execute::{Executor, single::SingleRun};
 use shardline_backend::TextLimits;
+use shardline_error::failure::Failure;
 use shardline_model::id::ShardId;
+use shardline_results::checksum::ResultChecksum;
 use shardline_router::plan::Compute;
 
 impl Executor {

@@ -1,11 +1,9 @@
 //! Batches rows for the temporary tables: as INSERTs, or as LOAD DATA lines if there are many.
 
 use super::scratch::{ComputeConnection, PendingLoad, unreadable};
-use crate::{
-    cluster::schema::full_name,
-    error::{SqlError, failure::Failure},
-};
 use bytes::Bytes;
+use shardline_ddl::spec::full_name;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::Fetch;
 use shardline_wire::{command::Command, row::TextRow};

@@ -2,20 +2,17 @@
 //! result is not needed are deferred, and go out with the next one whose result is.
 
 use super::table_set::TableSet;
-use crate::{
-    cluster::context::Shared,
-    cluster::schema::full_name,
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::outgoing::Outgoing,
-};
+use crate::{cluster::context::Shared, execute::outgoing::Outgoing};
 use shardline_backend::{
     BackendError, KeptTables, PooledConnection, StatementBatch, TextLimits, TextResult,
     state::{Names, SessionState, SqlLiteral, StateError},
 };
 use shardline_compute::fetch_order::MANY_ROWS;
+use shardline_ddl::spec::full_name;
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{
     id::{Epoch, ShardId},
     sql::quote_identifier,

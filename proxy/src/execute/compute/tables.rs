@@ -3,30 +3,27 @@
 //! table in its place.
 
 use super::scratch::{ComputeConnection, unset};
-use crate::{
-    cluster::{
-        exact_definition,
-        schema::{full_name, texts},
-    },
-    error::{
-        SqlError,
-        failure::{Failure, server_error},
-    },
-};
 use shardline_backend::{
     BackendError, TextLimits,
     state::{Names, SessionState},
 };
 use shardline_compute::definition;
-use shardline_ddl::information_schema::view_collation_sql;
+use shardline_ddl::{
+    information_schema::view_collation_sql,
+    shard::{definition::texts, exact_definition},
+    spec::full_name,
+};
+use shardline_error::{
+    SqlError,
+    failure::{Failure, server_error},
+};
 use shardline_model::{global_index::GlobalIndex, sql::quote_identifier};
 use shardline_router::{
     expand::with_plain_strings,
     lexer::SqlMode,
     plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName},
 };
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 impl ComputeConnection {
     /// Provides an empty temporary table that shadows the real one. One for `many` rows lacks keys.
@@ -363,7 +360,7 @@ impl shardline_codec::Query for ComputeConnection {
     }
 
     fn endpoint(&self) -> Option<shardline_codec::Endpoint> {
-        exact_definition::endpoint_of(&self.shared, self.connection.shard())
+        exact_definition::endpoint_of(&self.shared.ddl, self.connection.shard())
     }
 }
 

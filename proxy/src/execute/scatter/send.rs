@@ -2,16 +2,14 @@
 //! lock their shards in the same order cannot deadlock with each other across shards.
 
 use super::{Source, Sources};
-use crate::{
-    error::failure::{BackendFailure, Failure},
-    execute::{
-        Executor,
-        lock_order::NO_WAIT,
-        outgoing::Outgoing,
-        transaction::{Access, branches::QueuedPreamble},
-    },
+use crate::execute::{
+    Executor,
+    lock_order::NO_WAIT,
+    outgoing::Outgoing,
+    transaction::{Access, branches::QueuedPreamble},
 };
 use shardline_backend::PooledConnection;
+use shardline_error::failure::{BackendFailure, Failure};
 use shardline_router::plan::ShardStatement;
 use shardline_wire::relay::{EndKind, EndPacket, RequestKind, ResponseTracker};
 

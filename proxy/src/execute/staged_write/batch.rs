@@ -1,8 +1,9 @@
 //! Builds the multi-row statements that apply a staged write's changes to one shard. No I/O.
 
-use crate::{cluster::schema::full_name, error::SqlError};
 use shardline_cdc::mark::UNOWNED_SAVEPOINTS;
 use shardline_codec::{push_hex, set_equals};
+use shardline_ddl::spec::full_name;
+use shardline_error::SqlError;
 use shardline_model::sql::{FLOAT_NEGATIVE_ZERO, quote_identifier};
 use shardline_router::plan::{ColumnCodec, ExactMatch, FetchColumn, KeyColumn, RowDelta};
 

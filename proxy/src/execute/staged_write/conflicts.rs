@@ -5,13 +5,11 @@
 //! one, the shard rejects the new row as a duplicate, and the second attempt locks by unique key.
 
 use super::batch::condition;
-use crate::{
-    cluster::memos::SchemaVersion,
-    error::failure::Failure,
-    execute::{Executor, compute::scratch::ComputeConnection},
-};
+use crate::execute::{Executor, compute::scratch::ComputeConnection};
 use shardline_backend::TextLimits;
 use shardline_compute::keys::{any_of, in_rounds};
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::failure::Failure;
 use shardline_model::{id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{
     ConflictProbe, Conflicts, Fetch, KeyColumn, Scatter, ShardStatement, StagedWrite, shard_tag,

@@ -2,19 +2,17 @@
 //! the rows, the statement first runs once just to count the ids that it needs.
 
 use super::time_zone;
-use crate::{
-    cluster::schema::show_create,
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor,
-        compute::scratch::{ComputeConnection, unreadable},
-        read_back::read_insert_id,
-        scatter::drain,
-        single::SingleRun,
-        transaction::branches::WatchFailure,
-    },
+use crate::execute::{
+    Executor,
+    compute::scratch::{ComputeConnection, unreadable},
+    read_back::read_insert_id,
+    scatter::drain,
+    single::SingleRun,
+    transaction::branches::WatchFailure,
 };
 use shardline_base::chain;
+use shardline_ddl::shard::definition::show_create;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     id::{ShardId, TableId},
     sql::quote_qualified,
@@ -163,7 +161,7 @@ impl Executor {
         let tried = if run.traits.returns_rows {
             let drained = drain(&mut scratch.connection, false, usize::MAX).await;
             if drained.is_err() {
-                return Err(scratch.failure(crate::error::failure::BackendFailure::Lost(
+                return Err(scratch.failure(shardline_error::failure::BackendFailure::Lost(
                     "the response was cut off".into(),
                 )));
             }

@@ -5,15 +5,13 @@ use super::{
     batch::{Batch, RowChangeKind, condition_in_session},
     row_delta::StepWriter,
 };
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor, compute::scratch::takes_strictly, transaction::write_set::WriteSetEntry,
-        write::WriteSteps,
-    },
+use crate::execute::{
+    Executor, compute::scratch::takes_strictly, transaction::write_set::WriteSetEntry,
+    write::WriteSteps,
 };
 use bytes::Bytes;
 use shardline_backend::TextLimits;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::plan::{IndexMaintenance, ShardStatement, Write};
 use std::collections::{BTreeMap, BTreeSet};

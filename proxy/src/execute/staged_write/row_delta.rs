@@ -2,25 +2,23 @@
 //! reuse their keys. Rows are streamed from the compute node while the shards are written; at most
 //! one statement per shard is buffered.
 
-use super::moved_keys::MovedKeys;
-use super::time_zone;
 use super::{
     StagedApply,
     batch::{Batch, RowChangeKind},
+    moved_keys::MovedKeys,
+    time_zone,
 };
-use crate::{
-    cluster::stream::{next_row, skip_columns},
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor,
-        compute::scratch::{ComputeConnection, takes_strictly},
-        transaction::{old_values::ReplacedRows, write_set::WriteSetEntry},
-        write::{WriteSteps, of_index},
-    },
+use crate::execute::{
+    Executor,
+    compute::scratch::{ComputeConnection, takes_strictly},
+    transaction::{old_values::ReplacedRows, write_set::WriteSetEntry},
+    write::{WriteSteps, of_index},
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SessionState, SqlLiteral};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::id::ShardId;
+use shardline_results::stream::{next_row, skip_columns};
 use shardline_router::{
     plan::{RowDelta, ShardStatement, Write},
     utf8_literal,

@@ -1,11 +1,9 @@
 //! Rows are copied in UTC, but a generated column such as `DATE(timestamp)` must be computed in the
 //! session's time zone, both on the compute node and on the shards.
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::compute::scratch::ComputeConnection,
-};
+use crate::execute::compute::scratch::ComputeConnection;
 use shardline_backend::state::SessionState;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::sql::quote_identifier;
 use shardline_router::plan::{ColumnCodec, StagedWrite};
 

@@ -1,14 +1,11 @@
 //! Admission control for commit barriers. Commits requested after a barrier was raised wait until
 //! it is lifted. So do single-shard `strict` reads; cross-shard ones raise their own barrier.
 
-use crate::{
-    cluster::context::Shared,
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor,
-        relay::{Interruption, interruption},
-    },
+use crate::execute::{
+    Executor,
+    relay::{Interruption, interruption},
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use shardline_txn_driver::hold::{HeldTooLong, barrier};
 use std::sync::Arc;
@@ -41,10 +38,10 @@ impl Executor {
     /// barrier while the guard is held, so a barrier never sees the job half started.
     pub(crate) async fn begin_schema_change<'a>(
         &mut self,
-        shared: &'a Shared,
+        cluster: &'a shardline_ddl::Cluster,
     ) -> Result<(RwLockReadGuard<'a, ()>, Arc<Catalog>), Failure> {
         for _ in 0..SCHEMA_CHANGE_WAITS_MAX {
-            let alone = shared.schema_changes.at_rest.read().await;
+            let alone = cluster.schema_changes.at_rest.read().await;
             let catalog = self.catalog();
             if catalog.barrier.is_none() {
                 return Ok((alone, catalog));

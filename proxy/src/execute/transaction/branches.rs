@@ -2,19 +2,17 @@
 //! transaction to them, holds them while they are branches, and returns them.
 
 use super::{Access, BranchAction, BranchStatus, Verb};
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, ClientLost, Failure, server_error},
-    },
-    execute::{
-        Executor,
-        relay::{Interruption, interruption},
-    },
+use crate::execute::{
+    Executor,
+    relay::{Interruption, interruption},
 };
 use shardline_backend::{
     BackendConnection, BackendError, Cancellation, ConnRequest, OverflowPermit, PooledConnection,
     QueuePriority, SentBatch, StatementBatch,
+};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, ClientLost, Failure, server_error},
 };
 use shardline_model::{er, id::ShardId, time_zone_log};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};

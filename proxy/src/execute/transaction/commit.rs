@@ -2,15 +2,13 @@
 //! if the guard is up; several go through [`shardline_txn_driver::commit`].
 
 use super::{Chain, TransactionEnd, Verb, old_values, write_set::WriteSet};
-use crate::{
-    error::{
-        SqlError,
-        failure::{Failure, server_error},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use futures_util::future::join_all;
 use shardline_backend::TextLimits;
+use shardline_error::{
+    SqlError,
+    failure::{Failure, server_error},
+};
 use shardline_model::{catalog::Catalog, er, id::ShardId};
 use shardline_txn::{
     coordinator::LOCK_TIMEOUT,

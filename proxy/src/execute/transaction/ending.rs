@@ -1,15 +1,14 @@
 //! Ends a transaction on its branches. Anything more than a plain COMMIT is in [`super::commit`].
 
 use super::{TransactionEnd, Verb, branches::read_ok};
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::{Executor, diagnostics::Level},
-};
+use crate::execute::Executor;
 use shardline_backend::{BackendError, PooledConnection};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{er, id::ShardId};
+use shardline_results::diagnostics::Level;
 use shardline_txn_driver::snapshot::roll_back_in_background;
 use shardline_wire::command::Command;
 use smallvec::SmallVec;

@@ -2,14 +2,12 @@
 //! branches: those with its table locks, and those with a snapshot that it has not used yet.
 
 use super::Access;
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{BackendError, PinnedConnection, PooledConnection};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::id::ShardId;
 use shardline_txn::sql;
 use shardline_txn_driver::snapshot::{SnapshotStart, roll_back_in_background};

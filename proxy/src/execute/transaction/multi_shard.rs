@@ -3,10 +3,8 @@
 //! A single-shard transaction costs only a counter.
 
 use super::{Chain, Verb};
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{er, id::ShardId};
 use shardline_txn_driver::open::{BackendThread, BackendThreads};
 use std::time::Instant;

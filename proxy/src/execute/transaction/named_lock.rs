@@ -2,19 +2,17 @@
 //! so neither a transaction's end nor the pool can release the locks. If the server closes it, the
 //! session ends, as it would on that server. It returns to the pool once all locks are released.
 
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::{
-        Executor,
-        relay::RelayProgress,
-        single::{Attempt, SingleRun, broken_off},
-        statement::{Statement, single_run},
-    },
+use crate::execute::{
+    Executor,
+    relay::RelayProgress,
+    single::{Attempt, SingleRun, broken_off},
+    statement::{Statement, single_run},
 };
 use shardline_backend::{PooledConnection, TextLimits};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::id::ShardId;
 use shardline_router::{
     lexer::{Lexer, TokenKind},

@@ -4,19 +4,17 @@
 //! Those are read just before the prepare, so that the client's statements run unchanged.
 
 use super::write_set::WriteSet;
-use crate::{
-    cluster::stream::{next_row, open_rows},
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{
     PooledConnection,
     state::{Names, SessionState, SqlLiteral},
 };
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{catalog::Catalog, er, id::ShardId};
+use shardline_results::stream::{next_row, open_rows};
 use shardline_router::plan::TableName;
 use shardline_rowwise::old_values::{differs, select_fingerprints};
 use shardline_txn::undo_hints::{ExpressionSettings, UndoHints};

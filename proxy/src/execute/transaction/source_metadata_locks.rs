@@ -1,14 +1,12 @@
 //! Runs the queries of [`shardline_passthrough::metadata_locks`] on an import's source.
 
 use super::{Access, BranchStatus};
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{PooledConnection, TextLimits};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::id::ShardId;
 use shardline_passthrough::metadata_locks::{LOCKED, NO_PRIMARY_KEY};
 use shardline_txn_driver::open::BackendThread;

@@ -1,14 +1,12 @@
 //! The statement timestamp. When a statement runs on several servers, the proxy sets `timestamp` in
 //! the session state, so that NOW() and automatic timestamp columns agree in all rows.
 
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{StatementBatch, state::SqlLiteral};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{DdlKind, Plan};
 use std::time::{SystemTime, UNIX_EPOCH};

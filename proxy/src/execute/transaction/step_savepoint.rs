@@ -2,14 +2,12 @@
 //! with its next statement, and it is never released on the servers.
 
 use super::{Access, Transaction, rollback_to_sql};
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{BackendError, PooledConnection};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::er;
 
 impl Transaction {

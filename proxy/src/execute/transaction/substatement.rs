@@ -2,7 +2,7 @@
 //! may end the transaction.
 
 use super::Transaction;
-use crate::error::SqlError;
+use shardline_error::SqlError;
 
 impl Transaction {
     /// Starts the savepoint level of a trigger or stored function.

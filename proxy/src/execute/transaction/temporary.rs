@@ -1,15 +1,14 @@
 //! The session's temporary tables, and the backend connection that holds them.
 
 use super::write_set::WriteSetEntry;
-use crate::{
-    cluster::{
-        exact_definition,
-        schema::{TextRow, full_name, texts},
-    },
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::{PinnedConnection, PooledConnection, state::SqlLiteral};
+use shardline_ddl::{
+    information_schema::TextRow,
+    shard::{definition::texts, exact_definition},
+    spec::full_name,
+};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::{Catalog, Table},
     id::{Epoch, ShardId, TableId},

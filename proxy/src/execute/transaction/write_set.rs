@@ -3,7 +3,7 @@
 //! case is assumed.
 
 use super::old_values::{ReplacedRowSet, ReplacedRows};
-use crate::error::SqlError;
+use shardline_error::SqlError;
 use shardline_model::id::ShardId;
 use shardline_router::{
     access_set::{AccessSet, AccessedRows, Keys, RowKeySpace},

@@ -1,6 +1,6 @@
 //! Judges the responses to an [`UpsertAttempt`]. No I/O.
 
-use crate::error::{SqlError, failure::Failure};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::er;
 use shardline_router::plan::{IndexRows, UpsertAttempt, Write};
 use shardline_wire::OkPacket;

@@ -9,7 +9,6 @@ use super::{
     write_route::no_steps,
 };
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         single::SingleRun,
         statement_context::StatementContext,
@@ -17,6 +16,7 @@ use crate::{
     },
     session::Session,
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, privileges::Privileges};
 use shardline_router::{
     hint,

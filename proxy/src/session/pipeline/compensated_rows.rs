@@ -2,10 +2,8 @@
 //! would make the compensation a deadlock victim again and again.
 
 use super::{planned::AnnotatedPlan, unlocked_reads::shards_of};
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Executor, transaction::write_set::check_of},
-};
+use crate::execute::{Executor, transaction::write_set::check_of};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Runs statements whose rows are materialized on a compute node.
 
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         statement::{Statement, single_run},
         statement_context::StatementContext,
@@ -9,12 +8,11 @@ use crate::{
     },
     session::{
         Session,
-        statements::{
-            procedure::{ProcedureStepError, convert::Cell},
-            trigger,
-        },
+        statements::procedure::{ProcedureStepError, convert::Cell},
     },
 };
+use shardline_ddl::shard::triggers;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
@@ -194,8 +192,8 @@ impl Session {
         if !is_plain_insert(statement.sql, self.exec.mode) {
             let changed = plan.outcomes.iter().map(|outcome| &outcome.table);
             let copies = "this statement is a staged write";
-            trigger::check_all_recorded(
-                &self.exec.shared,
+            triggers::check_all_recorded(
+                &self.exec.shared.ddl,
                 anywhere,
                 &changed.collect::<Vec<_>>(),
                 copies,

@@ -3,11 +3,10 @@
 //! only after it ends. See [`crate::cluster::holds`].
 
 use super::planned::{PlanObstacle, PlannedStatement};
-use crate::execute::block::Block;
 use crate::{
     cluster::holds::{HELD_STATEMENT_MAX, ObservedHold, SCHEMA_HELD_STATEMENT_MAX},
-    error::{SqlError, failure::Failure},
     execute::{
+        block::Block,
         relay::{Interruption, interruption},
         settings::ReadConsistency,
         transaction::{Chain, Verb},
@@ -15,6 +14,7 @@ use crate::{
     session::Session,
 };
 use shardline_ddl::held_names::swaps_shown_by;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::Catalog,
     id::{Epoch, MoveId, ShardId},
@@ -233,7 +233,7 @@ impl Session {
         let shared = self.exec.shared.clone();
         let _place = shared.holds.wait(shared.settings().config.limits.held_statements_max)?;
         let waited_from = Instant::now();
-        self.exec.registration.set_state(crate::cluster::registry::WAITING_FOR_CUTOVER);
+        self.exec.registration.set_state(shardline_registry::WAITING_FOR_CUTOVER);
         let waited = self.wait_until_released(holds, began).await;
         self.exec.registration.set_state("");
         shared.metrics.held(waited_from.elapsed());

@@ -2,7 +2,6 @@
 
 use super::{index_lookup, planned::AnnotatedPlan, self_check};
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         outgoing::Outgoing,
         relay::ColumnOverrides,
@@ -12,6 +11,7 @@ use crate::{
     },
     session::{Session, statements::binlog},
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::Catalog,
     id::{ShardId, TableId},

@@ -3,7 +3,6 @@
 //! unchanged. It waits only on sockets. A statement that needs more continues on the slow path.
 
 use crate::{
-    error::failure::{BackendFailure, Failure, server_error},
     execute::{
         Position,
         relay::{ActiveRelay, FastPathResult, Relay, RelayFailure, RelayProgress},
@@ -14,6 +13,7 @@ use crate::{
     session::Session,
 };
 use shardline_backend::PooledConnection;
+use shardline_error::failure::{BackendFailure, Failure, server_error};
 use shardline_model::id::ShardId;
 use shardline_router::plan::{InsertId, Single, Target};
 use shardline_txn_driver::open::BackendThread;

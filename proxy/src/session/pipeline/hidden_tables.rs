@@ -1,7 +1,8 @@
 //! A foreign key always connects base tables, but the proxy's checks and cascades name their tables in
 //! SQL. So they cannot reach one that a temporary table hides.
 
-use crate::{error::SqlError, execute::Executor};
+use crate::execute::Executor;
+use shardline_error::SqlError;
 use shardline_model::{catalog::Table, details::ReferentialAction};
 use shardline_router::{
     lexer::Lexer,

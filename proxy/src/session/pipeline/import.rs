@@ -3,12 +3,7 @@
 
 use super::planned::{AnnotatedPlan, PlanObstacle};
 use crate::{
-    cluster::{
-        peers::PEER_USER,
-        registry::{COMPOUND, WAITING_FOR_CUTOVER, WAITING_FOR_JOB},
-        schema::texts,
-    },
-    error::{SqlError, failure::Failure},
+    cluster::peers::PEER_USER,
     execute::{
         Executor, Position, source_triggers, statement::Statement,
         statement_context::StatementContext,
@@ -17,7 +12,8 @@ use crate::{
 };
 use shardline_accounts::visibility::sees_table;
 use shardline_backend::state::SqlLiteral;
-use shardline_ddl::system_query;
+use shardline_ddl::{shard::definition::texts, system_query};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::Catalog, er, id::Epoch, import::ImportRoute, privileges::Privileges,
 };
@@ -30,6 +26,7 @@ use shardline_passthrough::{
     source_of,
     standby::CopyAccess,
 };
+use shardline_registry::{COMPOUND, WAITING_FOR_CUTOVER, WAITING_FOR_JOB};
 use shardline_router::{
     plan::{LockedTable, Plan, SessionStatement, ShowTarget, Single, TableName, Target},
     reserved::ROW_BY_ROW,

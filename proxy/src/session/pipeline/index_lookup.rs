@@ -1,10 +1,8 @@
 //! Global index lookups, which narrow a scatter query to the shards that hold matching rows,
 //! and the refusal of writes that depend on an unrepaired index.
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::Executor,
-};
+use crate::execute::Executor;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use shardline_repair::lost_commits::IndexState;
 use shardline_router::{

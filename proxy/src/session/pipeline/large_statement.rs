@@ -2,11 +2,10 @@
 
 use super::planned::{PlanObstacle, PlannedStatement, runnable};
 use crate::{
-    error::SqlError,
-    execute::statement::Statement,
-    execute::statement_context::StatementContext,
+    execute::{statement::Statement, statement_context::StatementContext},
     session::{Session, prepared::CachedTemplate},
 };
+use shardline_error::SqlError;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     router::{Router, Scratch},

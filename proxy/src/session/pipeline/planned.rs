@@ -3,9 +3,9 @@
 use super::{self_check::SelfCheckPlan, server_checks::ServerChecks};
 use crate::{
     cluster::{holds::ObservedHold, table_locks::ObservedLock},
-    error::SqlError,
     execute::{consistency::ReadSet, transaction::write_set::WriteSetEntry},
 };
+use shardline_error::SqlError;
 use shardline_model::{
     catalog::Catalog,
     id::{Epoch, TableId},

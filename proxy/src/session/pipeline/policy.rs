@@ -1,16 +1,14 @@
 //! Connects a session to statement rules, limits, routing hints and the SQL audit.
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Executor, diagnostics::Level},
-    session::Session,
-};
+use crate::{execute::Executor, session::Session};
 use shardline_audit::{Actor, AuditedStatement, Outcome};
 use shardline_backend::config::ReadFrom;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_governor::StatementFacts;
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, er};
 use shardline_policy::{Policy, SlowSqlPolicy, StatementClass, StatementTimePolicy};
+use shardline_results::diagnostics::Level;
 use shardline_router::{
     digest::Digest,
     plan::{AccountStatement, Plan, SessionStatement},

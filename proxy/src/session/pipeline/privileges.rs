@@ -1,8 +1,9 @@
 //! Privilege checks for the session's account. Servers see only the proxy's backend accounts, so
 //! privileges are enforced here, before a statement reaches them.
 
-use crate::{cluster::peers::PEER_USER, error::SqlError, session::Session};
+use crate::{cluster::peers::PEER_USER, session::Session};
 use shardline_accounts::check::{check, check_execute, definer_rights};
+use shardline_error::SqlError;
 use shardline_model::{
     account::AccountName,
     catalog::Catalog,

@@ -10,7 +10,6 @@ use super::{
     write_route::no_steps,
 };
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         Position,
         client::Restart,
@@ -22,6 +21,7 @@ use crate::{
     session::{Session, prepared::CachedTemplate},
 };
 use shardline_backend::config::ReadFrom;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::TableId};
 use shardline_router::{
     plan::{Plan, Rewrite, SessionStatement},

@@ -3,7 +3,6 @@
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         consistency::{Prepared, ReadKind, ReadSet},
         settings::ReadConsistency,
@@ -18,6 +17,7 @@ use crate::{
     session::Session,
 };
 use shardline_backend::config::ReadFrom;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     plan::{Plan, Single, Target},

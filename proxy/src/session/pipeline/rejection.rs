@@ -3,7 +3,6 @@
 
 use super::unlocked_reads::shards_of;
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{
         Executor,
         client::is_rejection,
@@ -11,6 +10,7 @@ use crate::{
     },
     session::pipeline::planned::AnnotatedPlan,
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use shardline_router::plan::Plan;
 use shardline_txn_driver::{announce::ShardChecks, ticket::Ticket};

@@ -3,8 +3,9 @@
 //! data move or schema change.
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
-use crate::{error::failure::Failure, execute::Executor};
+use crate::execute::Executor;
 use shardline_backend::ReplicaRequest;
+use shardline_error::failure::Failure;
 use shardline_model::id::ShardId;
 use shardline_router::plan::{Plan, Single, StatementTraits, Target};
 use smallvec::SmallVec;

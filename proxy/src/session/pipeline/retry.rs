@@ -4,13 +4,15 @@
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{client::Restart, statement::Statement},
     session::{Session, statements::procedure::inner::last_error},
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::er;
-use shardline_router::STACK_BYTES;
-use shardline_router::plan::{Plan, Single, StatementTraits};
+use shardline_router::{
+    STACK_BYTES,
+    plan::{Plan, Single, StatementTraits},
+};
 use shardline_wire::connection::Overflow;
 use std::{
     hash::{BuildHasher, RandomState},

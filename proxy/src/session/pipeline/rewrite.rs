@@ -2,10 +2,10 @@
 //! EXPANSION, and those whose parameters must be inlined or whose identifiers must be transcoded.
 
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{statement::Statement, statement_context::StatementContext},
     session::{Session, statements::sql_prepare::with_values},
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use shardline_router::{
     normalize,

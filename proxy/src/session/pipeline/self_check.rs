@@ -1,20 +1,18 @@
 //! `shardline_self_check_ratio`: a fraction of cross-shard reads is run again as a compute plan, in
 //! the same snapshots. The two results must match.
 
-use crate::{
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
-    execute::{
-        Executor,
-        statement::{Statement, single_run},
-        transaction::{Chain, Verb},
-    },
-    telemetry::checksum::ResultChecksum,
+use crate::execute::{
+    Executor,
+    statement::{Statement, single_run},
+    transaction::{Chain, Verb},
+};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
 };
 use shardline_meta_client::mismatch::SelfCheckMismatch;
 use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_results::checksum::ResultChecksum;
 use shardline_router::{
     plan::{Compute, Plan, Scatter},
     template::{BindInput, Template},

@@ -1,7 +1,8 @@
 //! Turns the servers' foreign key checks and triggers off for a statement that the proxy has them for.
 
-use crate::{error::SqlError, execute::Executor};
+use crate::execute::Executor;
 use shardline_backend::state::SqlLiteral;
+use shardline_error::SqlError;
 use shardline_router::reserved::ROW_BY_ROW;
 
 const FOREIGN_KEY_CHECKS: &str = "foreign_key_checks";
@@ -23,12 +24,6 @@ pub(crate) enum ServerChecks {
 pub(super) struct OwnChecks {
     foreign_key_checks: Option<SqlLiteral>,
     mark: SqlLiteral,
-}
-
-/// Whether `foreign_key_checks` is on.
-pub(crate) fn checks_foreign_keys(exec: &Executor) -> bool {
-    let value = exec.state.variable(FOREIGN_KEY_CHECKS).map(SqlLiteral::plain_text);
-    value.is_none_or(|value| value != "0" && !value.eq_ignore_ascii_case("OFF"))
 }
 
 impl ServerChecks {

@@ -1,14 +1,12 @@
 //! Keeps the source's definitions unchanged from a statement's [`SourceCheck`] until it has run.
 
 use super::source_privileges::{NOT_CALLABLE, SourceCheck};
-use crate::{
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
-    session::Session,
-};
+use crate::session::Session;
 use shardline_backend::{PooledConnection, state::SqlLiteral};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_passthrough::{
     definitions::{CurrentDefinitions, Lookup},
@@ -184,7 +182,7 @@ impl MetadataLocks {
     ) -> Result<(), Failure> {
         self.aside.into_iter().for_each(roll_back_in_background);
         if let Some(own) = self.lock_wait {
-            session.restore_variable(LOCK_WAIT.0, own);
+            session.exec.state.restore_variable(LOCK_WAIT.0, own);
         }
         if !self.has_own_transaction {
             return done;

@@ -7,14 +7,14 @@ use super::{
     source_schema::{self, query},
 };
 use crate::{
-    cluster::{memos::SchemaVersion, schema::texts},
-    error::{SqlError, failure::Failure},
     execute::{statement::Statement, statement_context::StatementContext},
     session::Session,
 };
 use futures_util::future::BoxFuture;
 use shardline_backend::state::Names;
 use shardline_codec::built_in_functions::Resolution;
+use shardline_ddl::{memo::SchemaVersion, shard::definition::texts};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::Catalog,
     definer::{Definer, SqlSecurity},

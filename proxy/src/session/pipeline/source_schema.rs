@@ -2,24 +2,20 @@
 //! schema changes of an import's source only after a lag.
 
 use super::source_locks::LOCK_WAIT;
-use crate::{
-    cluster::{
-        memos::{SchemaVersion, SourceView, announce_routine_change},
-        schema::texts,
-    },
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-    session::statements::ddl,
-};
+use crate::{cluster::memos::SourceView, execute::Executor};
 use shardline_backend::{
     TextLimits, TextResult,
     state::{Names, SessionState, SqlLiteral},
 };
-use shardline_ddl::information_schema::{
-    collation_sql, columns_sql, definition, view_collation_sql,
+use shardline_ddl::{
+    information_schema::{collation_sql, columns_sql, definition, view_collation_sql},
+    memo::{SchemaVersion, announce_routine_change},
+    shard::definition::texts,
+    statement,
+};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
 };
 use shardline_model::{
     catalog::{Catalog, Column},
@@ -48,7 +44,7 @@ pub(super) fn changed_source(plan: &Plan, catalog: &Catalog) -> Option<ShardId> 
 /// Ends a schema change on a source, which may have taken effect even if it failed. The caller must
 /// hold no catalog snapshot.
 pub(super) async fn after_change(exec: &mut Executor, source: ShardId) {
-    announce_routine_change(&exec.shared).await;
+    announce_routine_change(&exec.shared.meta).await;
 
     let Some(database) = exec.state.database().map(str::to_owned) else { return };
     let is_imported = exec
@@ -127,7 +123,7 @@ pub(super) async fn read_view(
         shown.and_then(|it| stored_text::with_exact_strings(&it, "utf8mb4", SqlMode::default()));
     let text = text.ok_or_else(SqlError::table_definition_changed)?;
     let charset = collation.split('_').next().unwrap_or_default();
-    let text = ddl::with_strings_in(exec, source, text, charset).await?;
+    let text = statement::with_strings_in(exec, source, text, charset).await?;
     let select = expand::of_create(&String::from_utf8_lossy(&text));
     let select = select.ok_or_else(SqlError::table_definition_changed)?;
     Ok(Some(SourceView {

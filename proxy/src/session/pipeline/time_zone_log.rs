@@ -1,7 +1,8 @@
 //! Decides which writes call the procedure of [`shardline_model::time_zone_log`].
 
 use super::{planned::AnnotatedPlan, unlocked_reads::shards_of};
-use crate::{error::SqlError, execute::Executor, session::Session};
+use crate::{execute::Executor, session::Session};
+use shardline_error::SqlError;
 use shardline_model::{catalog::Catalog, replay};
 use shardline_router::template::{BindInput, Template};
 

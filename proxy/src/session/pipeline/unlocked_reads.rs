@@ -1,15 +1,13 @@
 //! Registers a write's [`shardline_txn_driver::announce::UnlockedReads`], at every read level.
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor,
-        transaction::{
-            commit::is_guarded,
-            write_set::{WriteSetEntry, check_of},
-        },
+use crate::execute::{
+    Executor,
+    transaction::{
+        commit::is_guarded,
+        write_set::{WriteSetEntry, check_of},
     },
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     access_set::AccessSet,

@@ -3,10 +3,10 @@
 
 use super::{planned::AnnotatedPlan, unlocked_reads::shards_of};
 use crate::{
-    error::SqlError,
     execute::{Executor, transaction::write_set::UnloggedUse},
     session::Session,
 };
+use shardline_error::SqlError;
 use shardline_model::{
     catalog::Catalog,
     replay::{self, UNLOGGED_VARIABLES, UnloggedVariable},
@@ -43,7 +43,7 @@ pub(super) fn uses(
         }
         for table in session.tables_written(template, input) {
             uses.extend(table.column_changed_by(variable, &value).map(|column| UnloggedUse {
-                table: Arc::new(crate::cluster::schema::name_of(table)),
+                table: Arc::new(shardline_ddl::spec::name_of(table)),
                 column: column.name.clone(),
                 variable: variable.name,
             }));

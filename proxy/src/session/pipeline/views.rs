@@ -1,13 +1,9 @@
 //! Inlines the views of a cross-shard statement.
 
 use super::source_schema;
-use crate::{
-    cluster::memos::SchemaVersion,
-    error::{SqlError, failure::Failure},
-    execute::statement::Statement,
-    session::Session,
-};
-use shardline_ddl::information_schema::view_collation_sql;
+use crate::{execute::statement::Statement, session::Session};
+use shardline_ddl::{information_schema::view_collation_sql, memo::SchemaVersion};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::{Catalog, Table};
 use shardline_passthrough::source_of;
 use shardline_router::{

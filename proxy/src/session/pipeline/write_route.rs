@@ -4,10 +4,9 @@
 use super::{
     hidden_tables,
     planned::{AnnotatedPlan, PlanObstacle},
-    server_checks::{ServerChecks, checks_foreign_keys},
+    server_checks::ServerChecks,
 };
 use crate::{
-    error::SqlError,
     execute::{
         statement::Statement,
         statement_context::{OldValues, StatementContext},
@@ -15,6 +14,7 @@ use crate::{
     },
     session::Session,
 };
+use shardline_error::SqlError;
 use shardline_model::catalog::{Catalog, Table, TableKind};
 use shardline_router::{
     plan::{Plan, Rewrite, TableName, WriteEffects},
@@ -74,11 +74,14 @@ impl Session {
         }
 
         let effects = template.effects(statement.sql, &self.view(), catalog);
-        if self.exec.temporary.is_any() && checks_foreign_keys(&self.exec) {
+        if self.exec.temporary.is_any() && self.exec.state.checks_foreign_keys() {
             hidden_tables::check(&self.exec, (template, statement.sql), effects)?;
         }
         let Some(effects) = effects.filter(|it| !it.is_load) else { return Ok(false) };
-        if effects.fires_in_proxy || !effects.checks_in_proxy || !checks_foreign_keys(&self.exec) {
+        if effects.fires_in_proxy
+            || !effects.checks_in_proxy
+            || !self.exec.state.checks_foreign_keys()
+        {
             return Ok(effects.fires_in_proxy);
         }
 
@@ -105,7 +108,7 @@ impl Session {
         let Some(effects) = template.effects(input.sql, &self.view(), catalog) else {
             return Some(ServerChecks::All);
         };
-        let checks = checks_foreign_keys(&self.exec);
+        let checks = self.exec.state.checks_foreign_keys();
 
         // After an unlogged change, the shard must never be compensated: it is the only one written, or
         // the anchor because its write set is unknown.

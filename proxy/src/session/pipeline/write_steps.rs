@@ -5,15 +5,14 @@ mod host;
 mod old_values;
 mod safe_updates;
 
-use super::server_checks::checks_foreign_keys;
 use crate::{
-    error::{SqlError, failure::Failure},
     execute::{statement::Statement, statement_context::OldValues},
     session::Session,
 };
 use futures_util::future::BoxFuture;
 use host::SessionHost;
 use shardline_backend::state::SqlLiteral;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::{Catalog, Table};
 use shardline_router::{
     plan::TableName,
@@ -121,7 +120,7 @@ impl Session {
         drop(catalog);
         let settings = Settings {
             mode: self.exec.mode,
-            checks_foreign_keys: checks_foreign_keys(&self.exec),
+            checks_foreign_keys: self.exec.state.checks_foreign_keys(),
             calls_functions,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
@@ -154,7 +153,7 @@ impl Session {
         let response = host.finish();
 
         if let Some(zone) = std::mem::replace(&mut self.running_writes.next_zone, outer_zone) {
-            self.restore_variable("time_zone", zone);
+            self.exec.state.restore_variable("time_zone", zone);
         }
         let now = self.exec.catalog();
         let mut done = done.map_err(Failure::from);
@@ -173,7 +172,7 @@ impl Session {
 
     /// Has a server check a statement's names and syntax, once per statement digest.
     async fn validate(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), Failure> {
-        let version = crate::cluster::memos::SchemaVersion::of(catalog);
+        let version = shardline_ddl::memo::SchemaVersion::of(catalog);
         let key =
             (self.exec.state.database().map(str::to_owned), self.scratch.digest().text.to_vec());
         if self.exec.shared.memos.valid_writes.get(version, &key).is_none() {

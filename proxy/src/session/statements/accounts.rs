@@ -2,21 +2,19 @@
 
 mod roles;
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::answer::Table,
-    session::Session,
-};
+use crate::session::Session;
 use shardline_accounts::{
     editor::{AccountEdit, edit},
     grants::{grants, is_on_everything, needs_of},
     login::is_password_expired,
 };
 use shardline_base::unix_s;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     account::AccountName, catalog::User, change::Change, privileges::Privileges,
 };
+use shardline_results::answer::Table;
 use shardline_router::{plan::AccountStatement, privileges::PrivilegeRequirement};
 use std::sync::Arc;
 

@@ -1,11 +1,9 @@
 //! Audit logging for changes to schemas, accounts and privileges. Each change writes two entries:
 //! the request and its outcome. If the request cannot be logged, the change is not made.
 
-use crate::{
-    cluster::propagation,
-    error::{SqlError, failure::Failure},
-    session::Session,
-};
+use crate::session::Session;
+use shardline_ddl::job::propagation;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     access::{AuditNote, AuditPhase},
     change::Change,
@@ -75,7 +73,7 @@ impl Session {
         let done = change(self).await;
         let epoch = self.exec.shared.meta.catalog().epoch;
         self.note_ended(asked, &done).await;
-        Box::pin(propagation::await_proxies(&self.exec.shared, epoch)).await;
+        Box::pin(propagation::await_proxies(&self.exec.shared.ddl, epoch)).await;
         done
     }
 

@@ -2,21 +2,17 @@
 //! schema changes that are not cluster jobs. See [`shardline_cdc`].
 
 use crate::{
-    cluster::schema_change::of_state,
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
-    execute::{
-        Position,
-        answer::{Protocol, Table},
-        statement::Statement,
-    },
+    execute::{Position, statement::Statement},
     session::Session,
 };
 use shardline_cdc::{CdcError, dump::request::Request, identity, status::CATCH_UP_MAX, variables};
-use shardline_ddl::logged::with_definer;
+use shardline_ddl::{job::of_state, logged::with_definer};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
 use shardline_model::{binlog::Logged, catalog::Shard, privileges::Privileges};
+use shardline_results::answer::{Protocol, Table};
 use shardline_wire::{OkPacket, command::code, response};
 use std::{sync::Arc, time::Instant};
 

@@ -1,76 +1,28 @@
-//! Schema changes. A statement is analyzed, dry-run on an empty table and registered in the
-//! catalog; a cluster job then applies it on the shards. Modules are listed in reading order.
+//! Runs a client's DDL statement with [`shardline_ddl`], and responds.
 
-mod algorithm;
-mod alter_table;
-pub(super) mod constant_defaults;
-mod create_table;
-mod history_partitions;
-mod implicit_indexes;
-mod new_names;
-mod online;
-mod portable;
-mod prepare;
-mod reattachment;
-mod rebuild_zone;
-pub(crate) mod recycle;
-mod replay_safety;
-mod row_order;
-
-pub(super) mod program;
-mod view;
-
-pub(crate) mod global_index;
-
-mod dry_run;
-mod scratch_conflict;
-mod trial;
-mod undo;
-mod unsharded;
-mod values;
-
-pub(crate) mod admin;
-mod binlog_filter;
-mod change;
-mod existing;
-mod job_wait;
-pub(super) mod repair;
-mod reshard;
-mod reshard_keys;
-pub(crate) mod temporary_row_id;
-
-pub(super) use dry_run::dry_run_program;
-pub(crate) use dry_run::with_strings_in;
+mod host;
 
 use super::{audit_log::AuditCategory, implicit_commit::commit_before};
-use crate::cluster::schema_change::unlogged_settings::{stopword_warning, time_zone_warning};
 use crate::{
-    cluster::schema::{self, Definition, full_name, texts},
-    error::{SqlError, failure::Failure},
-    execute::{
-        Executor, Position,
-        diagnostics::Level,
-        settings::{is_hidden_database, is_system_database},
-        statement::Statement,
-    },
+    execute::{Position, statement::Statement},
     session::Session,
 };
-use new_names::check_new_names;
-use prepare::first_shard;
 use shardline_backend::BackendStatement;
-use shardline_ddl::{foreign_keys, sharding};
-use shardline_model::{
-    catalog::Catalog,
-    change::{Change, ChangeError},
-    er,
-    id::{JobId, ShardId},
-    sql::quote_identifier,
-    table_definition::TableSharding,
+use shardline_ddl::{
+    DdlSession,
+    job::unlogged_settings::{stopword_warning, time_zone_warning},
+    spec::full_name,
+    statement::{
+        admin, change, check_database, dry_run, existing, exists_already, global_index, job_wait,
+        moving_table, new_names::check_new_names, portable, prepare::first_shard, reshard, view,
+    },
 };
+use shardline_error::{SqlError, failure::Failure};
+use shardline_model::{catalog::Catalog, er, sql::quote_identifier};
+use shardline_results::diagnostics::Level;
 use shardline_router::{
     lexer::Lexer,
-    plan::{Ddl, DdlKind, DuplicateHandling, ShardingClause, TableName},
-    rule,
+    plan::{Ddl, DdlKind, DuplicateHandling, TableName},
 };
 use shardline_syntax::ddl::Key;
 use shardline_wire::{OkPacket, Status};
@@ -138,7 +90,7 @@ impl Session {
 
     async fn define(&mut self, ddl: &Ddl, sql: &[u8], position: Position) -> Result<(), Failure> {
         let deadline = change::schema_deadline(&self.exec);
-        admin::record_details(&self.exec.shared).await?;
+        admin::record_details(&self.exec.shared.ddl).await?;
         if !matches!(ddl.kind, DdlKind::Reshard { .. }) {
             // If the move outlasts the wait, the change itself reports it.
             let moving = |catalog: &Catalog| moving_table(catalog, &ddl.kind).map(|it| it.1);
@@ -149,14 +101,14 @@ impl Session {
             DdlKind::Reshard { table, sharding, background, commented } => {
                 let wait =
                     if *background { reshard::Wait::No } else { reshard::Wait::Interruptibly };
-                self.reshard(reshard::ReshardSpec { table, sharding, wait }).await?;
+                change::reshard(self, reshard::ReshardSpec { table, sharding, wait }).await?;
                 if !background {
-                    self.drop_needless_indexes(table, deadline).await?;
+                    global_index::drop_needless_indexes(self, table, deadline).await?;
                 }
                 if *commented {
                     let kind = DdlKind::AlterTable { table: table.clone(), renamed: None };
                     let comment = Ddl { kind, sql: ddl.sql.clone() };
-                    self.change_schema(&comment, deadline).await?;
+                    change::change_schema(self, &comment, deadline).await?;
                 }
             }
             DdlKind::CreateTableAs { table, if_not_exists, filling, query, .. } => {
@@ -167,7 +119,7 @@ impl Session {
             }
             DdlKind::DropTables { tables, if_exists } => {
                 let tables = self.drop_temporary(tables).await?;
-                self.drop_tables(&tables, *if_exists, deadline).await?;
+                change::drop_tables(self, &tables, *if_exists, deadline).await?;
             }
             DdlKind::DropViews { views, if_exists } => {
                 view::drop_views(self, views, *if_exists, deadline).await?;
@@ -179,7 +131,7 @@ impl Session {
                 affected_rows =
                     tables.filter(|table| !catalog.is_global_index(table.id)).count() as u64;
                 drop(catalog);
-                self.change_schema(ddl, deadline).await?;
+                change::change_schema(self, ddl, deadline).await?;
                 if self.exec.state.database() == Some(name)
                     && !self.exec.catalog().databases.contains_key(name)
                 {
@@ -193,39 +145,39 @@ impl Session {
                     let text = format!("Not unique table/alias: '{}'", table.table);
                     return Err(SqlError::from_server(1066, *b"42000", text.into_bytes()).into());
                 }
-                self.make_way(ddl, table, deadline).await?;
-                self.change_schema(ddl, deadline).await?;
+                change::make_way(self, ddl, table, deadline).await?;
+                change::change_schema(self, ddl, deadline).await?;
             }
             DdlKind::CreateDatabase { name, .. } => {
                 let is_new = !self.exec.catalog().databases.contains_key(name);
                 // MySQL counts a database that exists already, too.
                 affected_rows = u64::from(is_new || !self.exec.mode.is_mariadb());
-                self.change_schema(ddl, deadline).await?;
-                for problem in existing::register(&self.exec.shared, name, is_new).await {
+                change::change_schema(self, ddl, deadline).await?;
+                for problem in existing::register(&self.exec.shared.ddl, name, is_new).await {
                     self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, problem);
                 }
             }
             DdlKind::AlterDatabase { name } => {
                 affected_rows = 1;
                 Box::pin(super::event::keep_collation(self, name, &ddl.sql)).await?;
-                self.change_schema(ddl, deadline).await?;
+                change::change_schema(self, ddl, deadline).await?;
             }
             DdlKind::CreateTable { .. }
             | DdlKind::AlterTable { .. }
             | DdlKind::TruncateTable { .. }
             | DdlKind::CreateView { .. }
             | DdlKind::DropGlobalIndex { .. }
-            | DdlKind::RenameTables { .. } => self.change_schema(ddl, deadline).await?,
+            | DdlKind::RenameTables { .. } => change::change_schema(self, ddl, deadline).await?,
             DdlKind::CreateGlobalIndex { table, name, columns, unique } => {
                 check_database(&table.database)?;
                 let parts = columns.iter().map(|column| (column.clone(), 0)).collect();
                 let key =
                     Key { name: name.clone(), is_unique: *unique, parts, line: String::new() };
-                self.add_global_indexes(table, &[key], deadline).await?;
+                global_index::add_global_indexes(self, table, &[key], deadline).await?;
             }
         }
         if let DdlKind::CreateTable { table, .. } = &ddl.kind {
-            Box::pin(self.colocate_awaiting(table, deadline)).await?;
+            Box::pin(change::colocate_awaiting(self, table, deadline)).await?;
         }
         let zone =
             time_zone_warning(&self.exec.state, self.exec.mode, &self.exec.catalog(), &ddl.kind);
@@ -243,58 +195,6 @@ impl Session {
         Ok(())
     }
 
-    /// For CREATE OR REPLACE: validates the new table, then drops the old one.
-    async fn make_way(
-        &mut self,
-        ddl: &Ddl,
-        table: &TableName,
-        deadline: Instant,
-    ) -> Result<(), Failure> {
-        let mut without = Catalog::clone(&self.exec.catalog());
-        let (database, name) = (table.database.clone(), table.table.clone());
-        let Some(found) = without.table(&database, &name) else { return Ok(()) };
-        if found.is_view() {
-            return Err(SqlError::is_a_view(&database, &name).into());
-        }
-        let dropped = without.apply(&Change::DropTable { database, name });
-        dropped.map_err(|error| SqlError::invalid_sharding(error.to_string()))?;
-        prepare::prepared(self, &without, ddl).await?;
-        Box::pin(dry_run::check_parents(&mut self.exec, &without, table, &ddl.sql)).await?;
-        self.drop_tables(std::slice::from_ref(table), true, deadline).await
-    }
-
-    /// Returns `error`, or downgrades it to a note if IF [NOT] EXISTS was given.
-    pub(super) fn exists_already(
-        &mut self,
-        tolerated: bool,
-        error: SqlError,
-    ) -> Result<(), Failure> {
-        if !tolerated {
-            return Err(error.into());
-        }
-        // The shards may already have returned the note.
-        if self.exec.diagnostics.count() == 0 {
-            self.exec.push_note(error.number, error.message);
-        }
-        Ok(())
-    }
-
-    /// Reports the missing tables of a DROP TABLE.
-    pub(super) fn unknown_tables<'t>(
-        &mut self,
-        missing: impl Iterator<Item = &'t TableName>,
-        tolerated: bool,
-    ) -> Result<(), Failure> {
-        let names: Vec<_> =
-            missing.map(|name| format!("{}.{}", name.database, name.table)).collect();
-        self.exists_already(tolerated, SqlError::unknown_table(&names.join(",")))
-    }
-
-    fn forget_sequences(&self) {
-        let catalog = self.exec.catalog();
-        self.exec.shared.sequences.retain(|table| catalog.table_by_id(table).is_some());
-    }
-
     /// Creates and fills the table, then responds. Drops the table if filling it fails.
     pub(super) async fn create_filled(
         &mut self,
@@ -306,7 +206,7 @@ impl Session {
         check_database(&table.database)?;
         let catalog = self.exec.catalog();
         if catalog.table(&table.database, &table.table).is_some() {
-            self.exists_already(if_not_exists, SqlError::table_exists(&table.table))?;
+            exists_already(&mut self.exec, if_not_exists, SqlError::table_exists(&table.table))?;
             self.exec.values.row_count = 0;
             return self.answer_ok_at(position);
         }
@@ -334,123 +234,16 @@ impl Session {
             sharding: sharding.clone(),
             like: None,
         };
-        self.change_schema(&Ddl { kind, sql: create }, deadline).await?;
+        change::change_schema(self, &Ddl { kind, sql: create }, deadline).await?;
         let insert = insert(filling, table, &names, query);
         let statement = Statement::text(&insert, position);
         let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;
         if inserted.is_err() {
             // Without autocommit a transaction is open that uses the table.
             self.exec.commit_implicitly().await?;
-            self.drop_tables(std::slice::from_ref(table), true, deadline).await?;
+            change::drop_tables(self, std::slice::from_ref(table), true, deadline).await?;
         }
         inserted
-    }
-}
-
-async fn read_definition(
-    exec: &mut Executor,
-    shard: ShardId,
-    table: &TableName,
-) -> Result<Definition, Failure> {
-    let TableName { database, table: name } = table;
-    let columns = exec.query_shard(shard, &schema::columns_sql(database, name)).await?;
-    let keys = exec.query_shard(shard, &schema::unique_keys_sql(database, name)).await?;
-    schema::definition(texts(columns), texts(keys))
-        .ok_or_else(|| SqlError::no_such_table(database, name).into())
-}
-
-/// A table to be created.
-#[derive(Clone, Copy)]
-struct NewTable<'a> {
-    table: &'a TableName,
-    sharding: Option<&'a ShardingClause>,
-    like: Option<&'a TableName>,
-}
-
-impl NewTable<'_> {
-    /// Chooses the sharding: from the clause, else the LIKE table, else a rule, else single.
-    fn sharding(
-        &self,
-        definition: &Definition,
-        catalog: &Catalog,
-    ) -> Result<TableSharding, SqlError> {
-        if let Some(clause) = self.sharding {
-            return sharding::sharding_from_clause(clause, &definition.columns, catalog);
-        }
-        let like = self.like.and_then(|like| catalog.table(&like.database, &like.table));
-        if let Some(other) = like {
-            return Ok(sharding::declared_like(other, catalog));
-        }
-        let Some(rule) = catalog.rule_for(&self.table.database, &self.table.table) else {
-            return Ok(TableSharding::Single { shard: None });
-        };
-        let clause = rule::parse(&rule.clause).map_err(|refusal| SqlError::refused(&refusal))?;
-        let clause = sharding::in_database(clause, &self.table.database);
-        sharding::sharding_from_clause(&clause, &definition.columns, catalog)
-    }
-}
-
-/// Rejects DDL on tables whose rows are being moved, before any shard applies it.
-fn check_not_moving(catalog: &Catalog, kind: &DdlKind) -> Result<(), SqlError> {
-    moving_table(catalog, kind).map_or(Ok(()), |(reason, _)| Err(SqlError::table_moves(reason)))
-}
-
-/// Describes a table of the statement whose rows are being moved, and returns the job.
-fn moving_table(catalog: &Catalog, kind: &DdlKind) -> Option<(String, JobId)> {
-    let check = |table: &TableName| catalog.check_table_not_moving(&table.database, &table.table);
-    let rests = match kind {
-        DdlKind::CreateDatabase { .. } | DdlKind::AlterDatabase { .. } => Ok(()),
-        DdlKind::DropDatabase { name, .. } => {
-            let mut tables = catalog.databases.get(name).into_iter().flat_map(|d| d.tables.keys());
-            tables.try_for_each(|table| catalog.check_table_not_moving(name, table))
-        }
-        // The catalog rejects a new table that is colocated with one being moved.
-        DdlKind::CreateTable { .. } | DdlKind::CreateTableAs { .. } => Ok(()),
-        // Views have no rows.
-        DdlKind::CreateView { .. } | DdlKind::DropViews { .. } => Ok(()),
-        DdlKind::AlterTable { table, .. }
-        | DdlKind::TruncateTable { table }
-        | DdlKind::CreateGlobalIndex { table, .. }
-        | DdlKind::DropGlobalIndex { table, .. }
-        | DdlKind::Reshard { table, .. } => check(table),
-        DdlKind::DropTables { tables, .. } => tables.iter().try_for_each(check),
-        DdlKind::RenameTables { pairs } => pairs.iter().try_for_each(|(old, _)| check(old)),
-    };
-    match rests {
-        Err(error @ ChangeError::TableMoves { job, .. }) => Some((error.to_string(), job)),
-        Ok(()) | Err(_) => None,
-    }
-}
-
-pub(super) fn check_database(name: &str) -> Result<(), SqlError> {
-    if name.is_empty() {
-        return Err(SqlError::no_database());
-    }
-    let is_ours = name.eq_ignore_ascii_case("shardline");
-    if is_ours || is_system_database(name) || is_hidden_database(name) {
-        return Err(SqlError::protected_database(name));
-    }
-    Ok(())
-}
-
-fn rename(old: &TableName, new: &TableName) -> Change {
-    Change::RenameTable {
-        database: old.database.clone(),
-        name: old.table.clone(),
-        to_database: new.database.clone(),
-        to_name: new.table.clone(),
-    }
-}
-
-/// Builds the catalog change for an ALTER TABLE.
-fn replacement(table: &TableName, definition: Definition) -> Change {
-    let Definition { columns, unique_keys, auto_increment } = definition;
-    Change::ReplaceTable {
-        database: table.database.clone(),
-        name: table.table.clone(),
-        columns,
-        unique_keys,
-        auto_increment,
     }
 }
 
@@ -473,18 +266,6 @@ pub(crate) fn names(prepared: &BackendStatement) -> Result<Vec<String>, SqlError
     names.collect::<Result<_, _>>().map_err(|_| {
         SqlError::not_supported("a column name is not valid UTF-8", "SET NAMES utf8mb4 first")
     })
-}
-
-/// Appends the query to a CREATE TABLE prefix, so that the table gets its columns but no rows.
-pub(crate) fn without_rows(head: &mut Vec<u8>, query: &[u8]) {
-    let with = query.get(..4).is_some_and(|word| word.eq_ignore_ascii_case(b"with"));
-    let (before, behind): (&[u8], &[u8]) = match with {
-        true => (b" AS SELECT * FROM (", b") AS `query` LIMIT 0"),
-        false => (b" AS (", b") LIMIT 0"),
-    };
-    head.extend_from_slice(before);
-    head.extend_from_slice(query);
-    head.extend_from_slice(behind);
 }
 
 /// Builds the statement that inserts the query's rows into the table.

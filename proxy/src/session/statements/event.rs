@@ -1,12 +1,9 @@
 //! Connects event statements to the session; see [`shardline_programs::event`].
 
 use super::audit_log::AuditCategory;
-use crate::{
-    cluster::{peers::PEER_USER, schema::texts},
-    error::{SqlError, failure::Failure},
-    execute::Position,
-    session::Session,
-};
+use crate::{cluster::peers::PEER_USER, execute::Position, session::Session};
+use shardline_ddl::shard::definition::texts;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind, pause::Activity};
 use shardline_model::{catalog::Catalog, change::Change, event::Event, privileges::Privileges};
 use shardline_programs::event::{self, Answer, Context, Host};
@@ -115,7 +112,7 @@ impl Host for EventHost<'_> {
             let reason = "events need a backend account with a password";
             return Err(SqlError::not_supported(reason, "set one in the configuration").into());
         }
-        super::ddl::dry_run_program(exec, body).await
+        shardline_ddl::statement::dry_run_program(exec, body).await
     }
 
     fn body_with_collation(&self, event: &Event, collation: &str) -> String {

@@ -1,16 +1,10 @@
 //! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
 //! EXPLAIN ANALYZE SHARDING: the measured steps of one execution.
 
-use super::procedure::inner::inner;
-use super::show::explain_statement;
-use crate::{
-    error::failure::Failure,
-    execute::{
-        answer::{Protocol, Table},
-        profile::Profile,
-    },
-    session::Session,
-};
+use super::{procedure::inner::inner, show::explain_statement};
+use crate::{execute::profile::Profile, session::Session};
+use shardline_error::failure::Failure;
+use shardline_results::answer::{Protocol, Table};
 use shardline_router::{
     plan::{Fetch, TableName},
     privileges,

@@ -1,6 +1,8 @@
 //! Connects HANDLER statements to the session; see [`shardline_rowwise::handler`].
 
-use crate::{cluster::schema::texts, error::failure::Failure, execute::Position, session::Session};
+use crate::{execute::Position, session::Session};
+use shardline_ddl::shard::definition::texts;
+use shardline_error::failure::Failure;
 use shardline_results::answer::{Protocol, Table};
 use shardline_rowwise::handler::Step;
 

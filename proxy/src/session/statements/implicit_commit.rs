@@ -1,7 +1,8 @@
 //! The commit before a definition. A server parses the statement first, so a syntax error leaves the
 //! transaction open.
 
-use crate::{error::failure::Failure, session::Session};
+use crate::session::Session;
+use shardline_error::failure::Failure;
 
 /// The errors that a server raises while it parses: syntax, names, types, character sets, variables
 /// and the structure of a stored program.

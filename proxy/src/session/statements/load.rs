@@ -5,14 +5,7 @@
 mod owners;
 
 use crate::{
-    cluster::registry::Kill,
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
     execute::{
-        answer::Protocol,
-        diagnostics::{Level, add_infos},
         load::{LinesByShard, Portion},
         statement::Statement,
         write::WriteSteps,
@@ -23,7 +16,16 @@ use crate::{
     },
 };
 use bytes::{BufMut, Bytes};
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
 use shardline_model::{catalog::Catalog, er, id::ShardId};
+use shardline_registry::Kill;
+use shardline_results::{
+    answer::Protocol,
+    diagnostics::{Level, add_infos},
+};
 use shardline_router::{
     load::{LineId, LineOwner, LineRouteError, LineSplitter, Load, LoadRows},
     plan::{AffectedRows, Plan, Write},

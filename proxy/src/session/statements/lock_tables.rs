@@ -3,16 +3,13 @@
 //! Unlike on a server, the holder may use tables that it has not locked.
 
 use crate::{
-    cluster::{
-        registry::WAITING_FOR_TABLE_LOCK,
-        table_locks::{self, ObservedLock},
-    },
-    error::{SqlError, failure::Failure},
+    cluster::table_locks::{self, ObservedLock},
     session::{
         Session,
         pipeline::{import, planned::PlanObstacle},
     },
 };
+use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
     catalog::Catalog,
@@ -20,6 +17,7 @@ use shardline_model::{
     id::{Epoch, TableId},
     table_lock::{LockHolder, LockMode, TableLock},
 };
+use shardline_registry::WAITING_FOR_TABLE_LOCK;
 use shardline_router::{
     plan::{DdlKind, LockedTable, TableName},
     template::Template,
@@ -181,7 +179,7 @@ impl Session {
         let mut found = BTreeMap::new();
         for LockedTable { name, writes } in tables {
             let TableName { database, table } = name;
-            let system = crate::execute::settings::is_system_database(database)
+            let system = shardline_router::reserved::is_system_database(database)
                 || self.exec.temporary.has(name);
             let Some(known) = catalog.table(database, table) else {
                 match system {

@@ -1,31 +1,28 @@
 //! ANALYZE, OPTIMIZE, CHECK, REPAIR and CHECKSUM TABLE: run on every shard, with merged results.
 
-use super::{
-    ddl::{constant_defaults, repair},
-    table_status::counts,
-};
+use super::table_status::counts;
 use crate::execute::{
+    Executor, Position,
     settings::ReadConsistency,
     transaction::{commit::is_guarded, write_set::check_of},
 };
-use crate::{
-    cluster::{
-        schema::{codec_of, full_name, name_of, texts},
+use shardline_backend::{ConnClass, TextLimits, TextResult};
+use shardline_ddl::{
+    shard::{
+        definition::{asked_shards, codec_of, texts},
         table_cache,
     },
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::{
-        Executor, Position,
-        answer::{Protocol, Table},
-    },
+    spec::{full_name, name_of},
+    statement::{constant_defaults, repair},
 };
-use shardline_backend::{ConnClass, TextLimits, TextResult};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{catalog::Catalog, id::ShardId, reshard::RowOwner, sql::quote_identifier};
-use shardline_router::access_set::AccessSet;
+use shardline_results::answer::{Protocol, Table};
 use shardline_router::{
+    access_set::AccessSet,
     lexer::{Lexer, SqlMode},
     plan::TableName,
 };
@@ -85,8 +82,8 @@ async fn prepare_rebuild(exec: &mut Executor, tables: &[TableName]) -> Result<()
         let table = catalog.table(&name.database, &name.table);
         let Some(table) = table.filter(|_| !exec.temporary.has(name)) else { continue };
         constant_defaults::check_optimize(exec, &catalog, table).await?;
-        for (shard, _) in asked_shards(exec) {
-            table_cache::reopen(&exec.shared, shard, table).await?;
+        for (shard, _) in asked_shards(&exec.catalog()) {
+            table_cache::reopen(&exec.shared.ddl, shard, table).await?;
         }
     }
     Ok(())
@@ -208,7 +205,7 @@ async fn owned_checksum(
 /// Returns the shards for a statement on `tables`. On all but one, the name of a temporary table would denote a base
 /// table, whose privileges were not checked.
 fn shards_of(exec: &Executor, tables: &[TableName]) -> Result<Vec<(ShardId, String)>, SqlError> {
-    let mut shards = asked_shards(exec);
+    let mut shards = asked_shards(&exec.catalog());
     let mut temporary = tables.iter().filter(|name| exec.temporary.has(name));
     if !tables.is_empty() && temporary.clone().count() == tables.len() {
         shards.retain(|(shard, _)| exec.temporary.is_at(*shard));
@@ -219,13 +216,6 @@ fn shards_of(exec: &Executor, tables: &[TableName]) -> Result<Vec<(ShardId, Stri
         return Err(SqlError::not_supported(what, "name it in a statement of its own"));
     }
     Ok(shards)
-}
-
-/// Returns the ids and names of all shards that are not joining.
-pub(super) fn asked_shards(exec: &Executor) -> Vec<(ShardId, String)> {
-    let catalog = exec.catalog();
-    let asked = catalog.shards.values().filter(|shard| !catalog.is_joining(shard.id));
-    asked.map(|shard| (shard.id, shard.name.clone())).collect()
 }
 
 fn joined(answers: Vec<(String, TextResult)>) -> Table {

@@ -2,15 +2,12 @@
 //! are inlined into the client's query as a derived table of literals, and any shard evaluates it.
 
 use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{
-        Position,
-        answer::{Protocol, Table},
-        statement::Statement,
-    },
+    execute::{Position, statement::Statement},
     operations::{Caller, OperationRefusal, OperationTable, Operations, VirtualTable},
     session::Session,
 };
+use shardline_error::{SqlError, failure::Failure};
+use shardline_results::answer::{Protocol, Table};
 use shardline_router::plan::{OperationRole, OperationTable as Place};
 use shardline_wire::column::ColumnDefinition;
 use std::{sync::Arc, time::Instant};

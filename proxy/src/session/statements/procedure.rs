@@ -14,18 +14,16 @@ mod pushdown;
 pub(crate) mod row_stream;
 pub(crate) mod subqueries;
 
-use crate::{
-    cluster::memos::SchemaVersion,
-    error::{SqlError, failure::Failure},
-    execute::{answer::Protocol, diagnostics::Level, statement::Statement},
-    session::Session,
-};
+use crate::{execute::statement::Statement, session::Session};
 use frame::{Condition, Frame};
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::er;
 use shardline_programs::{
     frame,
     value::{TypedValue, Value},
 };
+use shardline_results::{answer::Protocol, diagnostics::Level};
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{

@@ -1,19 +1,19 @@
 //! CREATE and DROP of stored functions and procedures, applied on every shard.
 
-use super::{
-    binlog,
-    ddl::program::{self, Program},
-    trigger,
+use super::binlog;
+use crate::session::Session;
+use shardline_ddl::{
+    job::all_acknowledged,
+    memo::announce_routine_change,
+    shard::triggers,
+    spec::SchemaChangeSpec,
+    statement::program::{self, Program},
 };
-use crate::{
-    cluster::{memos::announce_routine_change, schema_change::all_acknowledged},
-    error::{SqlError, failure::Failure},
-    session::Session,
-};
-use shardline_ddl::spec::SchemaChangeSpec;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind};
-use shardline_model::details::DETAILS_VERSION;
-use shardline_model::{er, function::FunctionDependencies, id::Epoch, sql::quote_qualified};
+use shardline_model::{
+    details::DETAILS_VERSION, er, function::FunctionDependencies, id::Epoch, sql::quote_qualified,
+};
 use shardline_router::{
     call_dependencies,
     definer::Clauses,
@@ -43,7 +43,7 @@ impl Session {
             changed = self.change_routine(statement, sql).await;
         }
         // After an error, another proxy may be completing the change.
-        announce_routine_change(&self.exec.shared).await;
+        announce_routine_change(&self.exec.shared.meta).await;
         changed.map(drop)
     }
 
@@ -189,7 +189,7 @@ impl Session {
             return Ok(());
         }
         let deadline = Instant::now() + FOLLOW_MAX;
-        while !all_acknowledged(&self.exec.shared, since).await {
+        while !all_acknowledged(&self.exec.shared.ddl, since).await {
             if Instant::now() >= deadline {
                 let what = "a statement that started before this CREATE FUNCTION is still running";
                 return Err(SqlError::not_supported(what, "retry later"));
@@ -198,6 +198,6 @@ impl Session {
         }
         let shard =
             self.exec.catalog().shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
-        trigger::check_calls(&self.exec.shared, shard).await
+        triggers::check_calls(&self.exec.shared.ddl, shard).await
     }
 }

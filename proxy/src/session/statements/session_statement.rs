@@ -6,21 +6,21 @@ use super::{
     transactions::{self, transaction_resolve_columns, transaction_status_columns},
 };
 use crate::{
-    cluster::registry::Kill,
-    error::{
-        SqlError,
-        failure::{ClientLost, Failure},
-    },
     execute::{
         Position,
-        answer::{Protocol, Table},
         profile::Profile,
         statement::Statement,
         transaction::{Chain, Verb, release_sql, rollback_to_sql, savepoint_names, savepoint_sql},
     },
     session::Session,
 };
+use shardline_error::{
+    SqlError,
+    failure::{ClientLost, Failure},
+};
 use shardline_model::privileges::Privileges;
+use shardline_registry::Kill;
+use shardline_results::answer::{Protocol, Table};
 use shardline_router::plan::{AccountStatement, SessionStatement};
 use shardline_wire::column::ColumnDefinition;
 

@@ -3,12 +3,7 @@
 
 use crate::{
     cluster::self_checks::SampleRatio,
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
     execute::{
-        diagnostics::Level,
         read_back::{ONE, ServerPart, first_value, state_error},
         settings::{SELF_CHECK, Settings, boolean},
     },
@@ -18,7 +13,12 @@ use crate::{
     },
 };
 use shardline_backend::{config::ReadFrom, state::SqlLiteral};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::er;
+use shardline_results::diagnostics::Level;
 use shardline_router::{lexer::SqlMode, plan::Assignment, template::TIME_VARIABLES};
 use std::time::Duration;
 

@@ -2,13 +2,11 @@
 //! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
 use super::procedure::{inner::inner, subqueries};
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{answer::Protocol, statement::Statement},
-    session::Session,
-};
+use crate::{execute::statement::Statement, session::Session};
 use shardline_backend::state::SqlLiteral;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::sql::quote_identifier;
+use shardline_results::answer::Protocol;
 use shardline_router::{
     call_dependencies::is_plain_value, plan::Assignment, variable_hints::parse_alike,
 };
@@ -94,7 +92,7 @@ impl Session {
         };
         for assignment in assignments {
             let Assignment::Session { name, .. } = assignment else { continue };
-            self.restore_variable(name, before.variable(name).cloned());
+            self.exec.state.restore_variable(name, before.variable(name).cloned());
         }
         self.exec.mode = mode;
         self.keep_settings(settings);

@@ -1,23 +1,22 @@
 //! SHOW statements that present the cluster as one server, and EXPLAIN SHARDING.
 
 use crate::{
-    cluster::{peers::PEER_USER, registry, sessions::is_question},
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::{
-        Position,
-        answer::{Protocol, Table, like},
-        diagnostics::Level,
-        settings::{Settings, is_hidden_database},
-    },
+    cluster::{peers::PEER_USER, sessions::is_question},
+    execute::{Position, settings::Settings},
     session::Session,
 };
 use shardline_backend::{TextLimits, TextResult};
 use shardline_ddl::{row_id, unique};
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{
     catalog::Catalog, er, id::ShardId, privileges::Privileges, sql::quote_identifier,
+};
+use shardline_results::{
+    answer::{Protocol, Table, like},
+    diagnostics::Level,
 };
 use shardline_router::{
     clause,
@@ -25,6 +24,7 @@ use shardline_router::{
     plan::{
         Compute, Fetch, Plan, Rewrite, SessionList, ShardSql, ShardStatement, TableName, Target,
     },
+    reserved::is_hidden_database,
     router::{Router, Scratch},
     search::QueryExpansion,
     template::{BindError, BindInput, LiteralSpan, SessionValues, Template},
@@ -45,7 +45,10 @@ const LEFT_OUT: u16 = er::UNKNOWN_ERROR;
 const INFO_CHARS_MAX: usize = 100;
 
 /// Builds the result of SHOW PROCESSLIST, or of SHOW SESSIONS, which has one more column.
-pub(super) fn processlist_table(sessions: &[registry::SessionView], list: SessionList) -> Table {
+pub(super) fn processlist_table(
+    sessions: &[shardline_registry::SessionView],
+    list: SessionList,
+) -> Table {
     let names =
         ["Id", "User", "Host", "db", "Command", "Time", "State", "Info", "Progress", "Pinned_by"];
     let with_pins = list == SessionList::Sessions;
@@ -124,7 +127,9 @@ impl Session {
     }
 
     /// Returns the sessions that this session's account may see.
-    pub(super) async fn sessions_shown(&mut self) -> Result<Vec<registry::SessionView>, Failure> {
+    pub(super) async fn sessions_shown(
+        &mut self,
+    ) -> Result<Vec<shardline_registry::SessionView>, Failure> {
         let mut sessions = self.exec.shared.sessions_here();
         let shared = self.exec.shared.clone();
         let (elsewhere, missing) =

@@ -1,23 +1,20 @@
 //! SHOW statements for schema objects: one shard's result, adjusted to describe the cluster.
 
 use super::trigger;
-use crate::cluster::peers::PEER_USER;
-use crate::{
-    error::failure::Failure,
-    execute::{
-        Position,
-        answer::{Protocol, Table},
-    },
-    session::Session,
-};
+use crate::{cluster::peers::PEER_USER, execute::Position, session::Session};
 use bytes::Bytes;
 use shardline_accounts::visibility::{sees_column, sees_routines, sees_table};
-use shardline_model::definer::Definer;
-use shardline_model::reserved_names::is_index_table;
-use shardline_model::{account::AccountName, catalog, details::ROW_ID, privileges::Privileges};
-use shardline_router::lexer::Lexer;
-use shardline_router::named_tables::shown_database;
-use shardline_router::plan::{ShowTarget, TableName};
+use shardline_error::failure::Failure;
+use shardline_model::{
+    account::AccountName, catalog, definer::Definer, details::ROW_ID, privileges::Privileges,
+    reserved_names::is_index_table,
+};
+use shardline_results::answer::{Protocol, Table};
+use shardline_router::{
+    lexer::Lexer,
+    named_tables::shown_database,
+    plan::{ShowTarget, TableName},
+};
 use shardline_wire::column::ColumnDefinition;
 use std::collections::BTreeSet;
 

@@ -2,13 +2,14 @@
 
 use super::procedure::convert::{Cell, as_query};
 use crate::{
-    error::{SqlError, failure::Failure},
-    execute::{Position, answer::Protocol},
+    execute::Position,
     session::{
         Session, pipeline::row_counts, prepared::TextSyntax, prepared_context::PreparedContext,
     },
 };
 use bytes::Bytes;
+use shardline_error::{SqlError, failure::Failure};
+use shardline_results::answer::Protocol;
 use shardline_router::{
     coercible::{self, charset_of},
     lexer::{Lexer, SqlMode, TokenKind},

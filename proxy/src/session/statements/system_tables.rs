@@ -9,11 +9,10 @@ use super::{
     binlog,
     table_status::{MergedTableStatus, counts},
 };
-use crate::{
-    error::failure::Failure, execute::statement_context::StatementContext, session::Session,
-};
+use crate::{execute::statement_context::StatementContext, session::Session};
 use shardline_cdc::variables;
 use shardline_ddl::system_query::{self, Query};
+use shardline_error::failure::Failure;
 use shardline_router::{
     plan::{DdlKind, Plan, SessionStatement, ShardSql, Single, Target, TemporaryTable},
     template::{BindInput, Template},

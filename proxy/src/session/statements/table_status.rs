@@ -1,20 +1,15 @@
 //! SHOW TABLE STATUS for the cluster: queries every shard and combines statistics by table kind.
 
 use super::show_schema::is_of_index;
-use crate::{
-    error::failure::Failure,
-    execute::{
-        Position,
-        answer::{Protocol, Table},
-    },
-    session::Session,
-};
+use crate::{execute::Position, session::Session};
 use shardline_accounts::visibility::sees_table;
 use shardline_backend::TextResult;
+use shardline_error::failure::Failure;
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
 };
+use shardline_results::answer::{Protocol, Table};
 use std::collections::BTreeMap;
 
 /// Columns that are summed over the shards that hold the table's rows.

@@ -3,22 +3,26 @@
 //! ends, as it would on that server.
 
 use crate::{
-    cluster::schema::{self, TextRow, full_name},
-    error::{SqlError, failure::Failure},
     execute::{
         Position,
-        answer::Protocol,
         statement::Statement,
         transaction::temporary::{OWN, TABLES_MAX},
     },
     session::Session,
 };
-use shardline_model::details::TableDetails;
+use shardline_ddl::{
+    information_schema::{self, TextRow},
+    spec::full_name,
+    statement,
+};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::{Table, TableKind},
+    details::TableDetails,
     er,
     id::{ShardId, TableId},
 };
+use shardline_results::answer::Protocol;
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
 use shardline_syntax::ddl::ShownTable;
 use shardline_wire::OkPacket;
@@ -39,13 +43,17 @@ impl Session {
             TemporaryTable::Drop { tables, if_exists } => {
                 let missing = self.drop_temporary(tables).await?;
                 if !missing.is_empty() {
-                    self.unknown_tables(missing.iter(), *if_exists)?;
+                    statement::unknown_tables(&mut self.exec, missing.iter(), *if_exists)?;
                 }
             }
             TemporaryTable::Create { table, or_replace, if_not_exists, filled, sql } => {
-                super::ddl::check_database(&table.database)?;
+                statement::check_database(&table.database)?;
                 if self.exec.temporary.has(table) && !or_replace {
-                    self.exists_already(*if_not_exists, SqlError::table_exists(&table.table))?;
+                    statement::exists_already(
+                        &mut self.exec,
+                        *if_not_exists,
+                        SqlError::table_exists(&table.table),
+                    )?;
                 } else if let Some(filled) = filled {
                     return self.temporary_filled(table, filled, sql, text, position).await;
                 } else {
@@ -119,7 +127,7 @@ impl Session {
             }
         };
         let mut sql = head.to_vec();
-        super::ddl::without_rows(&mut sql, query);
+        statement::without_rows(&mut sql, query);
         self.make_temporary(table, &sql).await?;
         let insert = super::ddl::insert(filled.filling, table, &names, query);
         let statement = Statement::text(&insert, position);
@@ -240,7 +248,7 @@ impl Session {
         let is_unique = |row: &TextRow| row.get(1).is_some_and(|not| not.as_deref() == Some("0"));
         let keys = keys.into_iter().filter(is_unique).map(|row| only(&row, &[2, 4])).collect();
         let columns = columns.iter().map(|row| only(row, &[0, 1, 2, 3, 5, 6])).collect();
-        let definition = schema::definition(columns, keys)
+        let definition = information_schema::definition(columns, keys)
             .ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?;
         let mut details = None;
         if definition.columns.iter().any(|column| column.generated) {

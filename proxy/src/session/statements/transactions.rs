@@ -1,12 +1,10 @@
 //! SQL statements about distributed transactions: listing unfinished ones, looking up an outcome,
 //! and letting an operator resolve a stuck one.
 
-use crate::{
-    cluster::context::Shared,
-    error::{SqlError, failure::Failure},
-    execute::{Executor, answer::Table},
-};
+use crate::{cluster::context::Shared, execute::Executor};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::id::ShardId;
+use shardline_results::answer::Table;
 use shardline_router::plan::ResolveChoice;
 use shardline_txn::xid::{Xid, XidError};
 use shardline_txn_driver::{

@@ -1,48 +1,34 @@
 //! Trigger DDL. Every shard has each trigger, and so has the catalog, for the writes whose triggers
 //! the proxy fires. On the shards, the permanent, configured account creates them.
 
-use super::{
-    binlog,
-    ddl::{
+use super::binlog;
+use crate::session::Session;
+use shardline_backend::state::Names;
+use shardline_ddl::{
+    spec::{SchemaChangeSpec, name_of, object},
+    statement::{
         admin::record_details,
         program::{self, Program, TRIGGER},
     },
 };
-use crate::cluster::schema::{TextRow, name_of, texts};
-use crate::{
-    cluster::{context::Shared, memos::SchemaVersion},
-    error::{SqlError, failure::Failure},
-    session::Session,
-};
-use shardline_backend::state::Names;
-use shardline_ddl::spec::{SchemaChangeSpec, object};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::{Catalog, TableKind},
-    er,
-    id::ShardId,
-    sql::{quote_identifier, quote_string},
-    swap::{Swap, SwapStep},
-};
-use shardline_model::{
     change::Change,
     details::{DETAILS_VERSION, DetailsChange, Trigger, TriggerOrder},
+    er,
+    sql::{quote_identifier, quote_string},
+    swap::{Swap, SwapStep},
     version::Requires,
 };
 use shardline_router::{
-    call_dependencies,
+    definer::Clauses,
     lexer::SqlMode,
     plan::{LockedTable, TableName, TriggerStatement},
-    trigger::{unwrap_body, wrap_body},
-    utf8_literal,
+    trigger::{BodyTraits, unwrap_body, wrap_body},
 };
-use shardline_router::{definer::Clauses, reserved::ROW_BY_ROW, trigger::BodyTraits};
 use shardline_syntax::trigger::with_database_collation;
 
-/// The FROM and WHERE clauses for the triggers from before cluster version 4, or from a server.
-const UNRECORDED: &str =
-    "FROM information_schema.triggers WHERE LOCATE('{mark}', action_statement) = 0";
-const RECREATE: &str =
-    "drop the trigger, and create it again through Shardline at cluster version 4";
 /// ER_REFERENCED_TRG_DOES_NOT_EXIST, on MariaDB and on MySQL.
 const NO_REFERENCED_TRIGGER: [u16; 2] =
     [er::REFERENCED_TRG_DOES_NOT_EXIST, er::MYSQL_REFERENCED_TRG_DOES_NOT_EXIST];
@@ -67,7 +53,7 @@ impl Session {
         sql: &[u8],
     ) -> Result<(), Failure> {
         super::implicit_commit::commit_before(self, sql).await?;
-        record_details(&self.exec.shared).await?;
+        record_details(&self.exec.shared.ddl).await?;
         loop {
             let table = match statement {
                 TriggerStatement::Create { table, .. } if self.exec.is_temporary(table) => {
@@ -229,12 +215,16 @@ impl Session {
     ) -> Result<bool, Failure> {
         let shard =
             self.exec.catalog().shards.keys().next().copied().ok_or_else(SqlError::no_shards)?;
-        let account = query(&self.exec.shared, shard, "SELECT CURRENT_USER()")
-            .await?
-            .concat()
-            .pop()
-            .flatten()
-            .unwrap_or_default();
+        let account = shardline_ddl::shard::triggers::query(
+            &self.exec.shared.ddl,
+            shard,
+            "SELECT CURRENT_USER()",
+        )
+        .await?
+        .concat()
+        .pop()
+        .flatten()
+        .unwrap_or_default();
         let (user, host) = account.rsplit_once('@').unwrap_or_default();
         let definer =
             format!("DEFINER = {}@{} {TRIGGER}", quote_identifier(user), quote_identifier(host));
@@ -313,74 +303,4 @@ fn check(catalog: &Catalog, statement: &TriggerStatement, mode: SqlMode) -> Resu
         ),
         "finish the upgrade with `shardline cluster finalize`",
     ))
-}
-
-/// Fails if a trigger that only the servers have calls a function that uses tables.
-pub(super) async fn check_calls(shared: &Shared, shard: ShardId) -> Result<(), SqlError> {
-    let sql = format!("SELECT trigger_name, trigger_schema, action_statement {UNRECORDED}");
-    let catalog = Catalog::clone(&shared.meta.catalog());
-    for row in query(shared, shard, &sql).await? {
-        let [Some(name), Some(database), Some(body)] = row.as_slice() else { continue };
-        if call_dependencies::reads_tables(
-            body.as_bytes(),
-            SqlMode::default(),
-            Some(database),
-            &catalog,
-        ) {
-            return Err(SqlError::not_supported(
-                format!(
-                    "trigger '{name}' calls a function that reads tables, but would see only one shard's rows"
-                ),
-                RECREATE,
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Fails, giving `why` as the reason, if one of these tables has a trigger that the catalog lacks.
-pub(crate) async fn check_all_recorded(
-    shared: &Shared,
-    shard: ShardId,
-    tables: &[&TableName],
-    why: &str,
-) -> Result<(), SqlError> {
-    // CREATE TRIGGER locks its table, which changes the schema version before and after.
-    let (known, version) =
-        (&shared.memos.without_triggers, SchemaVersion::of(&shared.meta.catalog()));
-    if tables.iter().all(|table| known.get(version, table).is_some()) {
-        return Ok(());
-    }
-    if let Some((name, table)) = unrecorded(shared, shard, tables).await?.first() {
-        let reason =
-            format!("table '{table}' has trigger '{name}', which only the servers can fire: {why}");
-        return Err(SqlError::not_supported(reason, RECREATE));
-    }
-    tables.iter().for_each(|table| known.put(version, (*table).clone(), ()));
-    Ok(())
-}
-
-/// Returns the names and tables of these tables' triggers that the catalog lacks.
-async fn unrecorded(
-    shared: &Shared,
-    shard: ShardId,
-    tables: &[&TableName],
-) -> Result<Vec<(String, String)>, SqlError> {
-    let one = |table: &&TableName| {
-        let (database, name) = (utf8_literal(&table.database), utf8_literal(&table.table));
-        format!("(event_object_schema = {database} AND event_object_table = {name})")
-    };
-    let conditions: Vec<String> = tables.iter().map(one).collect();
-    let sql = format!(
-        "SELECT trigger_name, event_object_table {UNRECORDED} AND ({})",
-        conditions.join(" OR ")
-    );
-    let rows = query(shared, shard, &sql).await?.into_iter();
-    Ok(rows.filter_map(|mut row| Some((row.swap_remove(0)?, row.pop()??))).collect())
-}
-
-async fn query(shared: &Shared, shard: ShardId, sql: &str) -> Result<Vec<TextRow>, SqlError> {
-    let rows = shared.distributed.control.query(shard, &sql.replace("{mark}", ROW_BY_ROW)).await;
-    rows.map(texts)
-        .map_err(|error| SqlError::shard_unreachable(&shard.to_string(), &error.to_string()))
 }

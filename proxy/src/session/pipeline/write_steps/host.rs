@@ -2,12 +2,8 @@
 
 use super::StatementScope;
 use crate::{
-    cluster::{exact_definition, memos::SchemaVersion},
-    error::{SqlError, failure::Failure},
     execute::{
         Executor, Position,
-        answer::{Protocol, Table as ResultTable},
-        diagnostics::{Diagnostics, Level},
         statement::Statement,
         statement_context::{Origin, StatementContext},
     },
@@ -23,18 +19,25 @@ use crate::{
     },
 };
 use shardline_backend::{TextResult, state::SqlLiteral};
+use shardline_codec::definition::ExactColumn;
+use shardline_ddl::{memo::SchemaVersion, shard::exact_definition};
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::{Column, Table, TableKind},
     details::Trigger,
     id::TableId,
 };
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
+use shardline_results::{
+    answer::{Protocol, Table as ResultTable},
+    diagnostics::{Diagnostics, Level},
+};
 use shardline_router::{
     plan::{Plan, Scatter, ShardStatement, TableName, shard_tag},
     write_statement::{WriteBody, WriteStatement},
 };
 use shardline_rowwise::{
-    ExactColumn, Host, Outcome, Page,
+    Host, Outcome, Page,
     trigger::{Argument, TriggerProgram},
 };
 use shardline_txn_driver::isolation::Isolation;
@@ -291,20 +294,23 @@ impl Host for SessionHost<'_> {
         if let Some(known) = shared.memos.exact_columns.get(version, &table.id) {
             return Ok(known[at].clone());
         }
-        let read = Box::pin(exact_definition::read_columns(&shared, table)).await?;
+        let read = Box::pin(exact_definition::read_columns(&shared.ddl, table)).await?;
         shared.memos.exact_columns.put(version, table.id, read.clone());
         Ok(read[at].clone())
     }
 
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String> {
         let before = self.session.exec.state.variable("time_zone").map(|it| it.as_str().to_owned());
-        self.session.restore_variable("time_zone", zone.as_deref().map(SqlLiteral::from_trusted));
+        self.session
+            .exec
+            .state
+            .restore_variable("time_zone", zone.as_deref().map(SqlLiteral::from_trusted));
         before
     }
 
     fn adopt_time_zone(&mut self) {
         if let Some(zone) = self.session.running_writes.next_zone.take() {
-            self.session.restore_variable("time_zone", zone);
+            self.session.exec.state.restore_variable("time_zone", zone);
         }
     }
 

@@ -2,13 +2,13 @@
 
 use super::host::SessionHost;
 use crate::{
-    error::failure::Failure,
     execute::{
         statement::Statement,
         statement_context::{OldValues, StatementContext},
     },
     session::{Session, statements::procedure::inner::ROWS_BYTES_MAX},
 };
+use shardline_error::failure::Failure;
 use shardline_rowwise::{
     Request,
     old_values::{self, PreparedWrite},

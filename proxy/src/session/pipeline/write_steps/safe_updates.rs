@@ -1,9 +1,7 @@
 //! Applies `sql_safe_updates` to a write that runs row by row. No server would: each step names a key.
 
-use crate::{
-    error::{SqlError, failure::Failure},
-    session::Session,
-};
+use crate::session::Session;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_router::write_statement::Change;
 
 /// Fails if the mode is on, and a server would find a target's rows by neither a key nor LIMIT.

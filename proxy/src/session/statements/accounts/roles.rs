@@ -1,7 +1,8 @@
 //! Activating roles. Active roles add their privileges to the account's.
 
-use crate::{error::SqlError, session::Session};
+use crate::session::Session;
 use shardline_accounts::grants::defaults;
+use shardline_error::SqlError;
 use shardline_model::{privileges, sql::quote_identifier};
 use shardline_router::plan::RoleChoice;
 

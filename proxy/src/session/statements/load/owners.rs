@@ -1,13 +1,11 @@
 //! Asks a server for the shards of lines whose keys need conversion, such as `2025/03/04`.
 
-use crate::{
-    error::{
-        SqlError,
-        failure::{BackendFailure, Failure},
-    },
-    execute::Executor,
-};
+use crate::execute::Executor;
 use shardline_backend::TextLimits;
+use shardline_error::{
+    SqlError,
+    failure::{BackendFailure, Failure},
+};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::load::{LineOwner, Load, OwnerQueries};
 

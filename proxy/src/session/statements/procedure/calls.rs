@@ -7,14 +7,13 @@ use super::{
     subqueries::SubqueryReads,
 };
 use crate::{
-    cluster::built_in_functions,
-    error::{SqlError, failure::Failure},
-    execute::statement::Statement,
-    execute::statement_context::StatementContext,
+    execute::{statement::Statement, statement_context::StatementContext},
     session::Session,
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
+use shardline_ddl::shard::built_in_functions;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::Catalog;
 use shardline_programs::value::{TypedValue, Value};
 use shardline_router::{lexer::Lexer, naming, plan::TableName, side_effects};
@@ -115,7 +114,8 @@ impl Session {
     ) -> Result<(), SqlError> {
         let Some(database) = self.exec.state.database() else { return Ok(()) };
         let calls =
-            built_in_functions::resolve(&self.exec.shared, sql, self.exec.mode, database).await?;
+            built_in_functions::resolve(&self.exec.shared.ddl, sql, self.exec.mode, database)
+                .await?;
         for call in calls.built_in {
             let function = TableName { database: database.to_owned(), table: call.name };
             if side_effects::has_any(&function, catalog) {

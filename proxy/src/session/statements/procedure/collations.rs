@@ -2,8 +2,9 @@
 //! a cursor's record. A result's metadata does not have them.
 
 use super::ProcedureStepError;
-use crate::{error::failure::Failure, session::Session};
+use crate::session::Session;
 use shardline_backend::TextResult;
+use shardline_error::failure::Failure;
 use shardline_model::sql::quote_identifier;
 use shardline_programs::value::TypedValue;
 

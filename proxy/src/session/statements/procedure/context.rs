@@ -1,29 +1,27 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
 use super::{ProcedureStepError, frame::Conversion};
-use crate::execute::Executor;
 use crate::{
     cluster::{
-        memos::{DefinitionRow, SchemaVersion},
+        memos::DefinitionRow,
         programs::{CreationAttempt, KNOWN_MAX},
     },
-    error::SqlError,
-    execute::Position,
+    execute::{Executor, Position},
     session::Session,
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
-use shardline_model::{catalog::Table, details::Trigger};
-use shardline_model::{definer::Definer, sql::quote_qualified};
-use shardline_programs::frame::StringSettings;
-use shardline_programs::value::ResultFormat;
-use shardline_router::trigger::BodyTraits;
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::SqlError;
+use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::quote_qualified};
+use shardline_programs::{frame::StringSettings, value::ResultFormat};
 use shardline_router::{
     definer::Clauses,
     lexer::SqlMode,
     plan::{Routine, TableName},
     procedure::{Procedure, with_declared_types},
     stored_text::with_exact_strings,
+    trigger::BodyTraits,
 };
 use shardline_syntax::trigger::with_database_collation;
 use shardline_wire::{OkPacket, status::Status};

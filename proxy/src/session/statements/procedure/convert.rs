@@ -5,14 +5,11 @@ use super::{
     ProcedureStepError,
     frame::{Conversion, Frame, Parameter},
 };
-use crate::{
-    error::{SqlError, failure::Failure},
-    execute::statement_context::StatementContext,
-    session::Session,
-};
+use crate::{execute::statement_context::StatementContext, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
 use shardline_base::chain;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_merge::DECIMALS_NOT_FIXED;
 use shardline_model::{catalog::Column, er, id::ShardId, sql::quote_identifier};
 use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};

@@ -1,7 +1,8 @@
 //! OPEN and FETCH. A cursor's rows are read when it is opened.
 
 use super::{NO_DATA_TEXT, ProcedureStepError, frame::Frame};
-use crate::{error::SqlError, session::Session};
+use crate::session::Session;
+use shardline_error::SqlError;
 use shardline_model::er;
 use shardline_router::procedure::{Instruction, Target};
 use shardline_wire::column::ColumnDefinition;

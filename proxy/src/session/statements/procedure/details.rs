@@ -3,14 +3,11 @@
 //! which values need that, so such a query runs a second time, unless it has side effects.
 
 use super::ProcedureStepError;
-use crate::{
-    cluster::memos::SchemaVersion,
-    error::{SqlError, failure::Failure},
-    execute::statement_context::StatementContext,
-    session::Session,
-};
+use crate::{execute::statement_context::StatementContext, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{er, sql::quote_qualified};
 use shardline_programs::value::{Instant, ResultFormat, TypedValue, Value};
 use shardline_router::{

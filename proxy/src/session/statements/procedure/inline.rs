@@ -5,16 +5,15 @@ use super::{
     context::ProcedureDefinition,
     frame::{Conversion, Frame},
 };
-use crate::{
-    cluster::memos::SchemaVersion,
-    error::{SqlError, failure::Failure},
-    execute::{answer::Protocol, statement_context::StatementContext},
-    session::Session,
-};
+use crate::{execute::statement_context::StatementContext, session::Session};
 use shardline_backend::state::SqlLiteral;
-use shardline_model::event::Event;
-use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::quote_identifier};
+use shardline_ddl::memo::SchemaVersion;
+use shardline_error::{SqlError, failure::Failure};
+use shardline_model::{
+    catalog::Table, definer::Definer, details::Trigger, event::Event, sql::quote_identifier,
+};
 use shardline_programs::value::{TypedValue, Value};
+use shardline_results::answer::Protocol;
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{Instruction, Procedure, SqlTemplate, Target, read::RETURNED},
@@ -50,16 +49,7 @@ impl Session {
     fn leave_substatement(&mut self, options: CallerOptions) {
         self.exec.transaction.leave_substatement();
         for (name, value) in RESTORED_VARIABLES.into_iter().zip(options) {
-            self.restore_variable(name, value);
-        }
-    }
-
-    /// Gives a system variable a value that it has had before, and that therefore fits.
-    pub(crate) fn restore_variable(&mut self, name: &str, value: Option<SqlLiteral>) {
-        match value {
-            _ if self.exec.state.variable(name) == value.as_ref() => {}
-            Some(value) => drop(self.exec.state.set_variable(name, value)),
-            None => self.exec.state.set_variable_default(name),
+            self.exec.state.restore_variable(name, value);
         }
     }
 
@@ -78,7 +68,7 @@ impl Session {
         self.run_trigger(table, trigger, &definition, &mut frame).await?;
         let new_zone = self.exec.state.variable("time_zone").cloned();
         if new_zone != zone {
-            self.restore_variable("time_zone", zone);
+            self.exec.state.restore_variable("time_zone", zone);
             Box::pin(self.follow_time_zone(&mut frame, new_zone.as_ref().map(SqlLiteral::as_str)))
                 .await?;
             self.running_writes.next_zone = Some(new_zone);

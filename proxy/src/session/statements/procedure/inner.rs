@@ -9,19 +9,20 @@ use super::{
 };
 use crate::{
     config::ReadConsistency,
-    error::{
-        SqlError,
-        failure::{Failure, server_error},
-    },
     execute::{
-        Position, answer::Protocol, statement::Statement, statement_context::StatementContext,
+        Position, statement::Statement, statement_context::StatementContext,
         transaction::commit::is_guarded,
     },
     session::Session,
 };
 use bytes::{Buf, Bytes, BytesMut};
 use shardline_backend::{TextResult, config::ReadFrom, state::Names};
+use shardline_error::{
+    SqlError,
+    failure::{Failure, server_error},
+};
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
+use shardline_results::answer::Protocol;
 use shardline_router::procedure::Target;
 use shardline_wire::{
     Capabilities, ErrPacket, OkPacket,

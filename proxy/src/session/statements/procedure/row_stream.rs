@@ -5,13 +5,14 @@ use super::{
     inner::{decode_row, inner, next},
 };
 use crate::{
-    error::SqlError,
-    execute::{answer::Protocol, statement::Statement, statement_context::StatementContext},
+    execute::{statement::Statement, statement_context::StatementContext},
     session::Session,
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
+use shardline_error::SqlError;
 use shardline_programs::value::ResultFormat;
+use shardline_results::answer::Protocol;
 use shardline_wire::{
     Capabilities,
     column::{self, ColumnDefinition},

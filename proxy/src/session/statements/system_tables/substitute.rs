@@ -1,22 +1,22 @@
 //! Builds the derived table that replaces an `information_schema` table, column for column. No I/O.
 
-use crate::cluster::registry::SessionView;
 use shardline_accounts::{
     user_table::{self, Cell},
     visibility,
 };
 use shardline_ddl::system_query::{FILTERED, Query, USERS, qualified};
-use shardline_model::details::ROW_ID;
-use shardline_model::reserved_names::INDEX_PREFIX;
 use shardline_model::{
     catalog::{Catalog, Table},
     definer::Definer,
+    details::ROW_ID,
     global_index::GlobalIndex,
     privileges::Privileges,
+    reserved_names::INDEX_PREFIX,
     roles::EffectivePrivileges,
     sql::quote_identifier,
 };
 use shardline_programs::event;
+use shardline_registry::SessionView;
 use shardline_router::{reserved::OWN_SCHEMA, trigger};
 use shardline_txn_driver::restricted::ROLE_PREFIX;
 
