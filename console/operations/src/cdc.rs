@@ -243,10 +243,15 @@ impl ControlPlane {
             return Err(OperationError::precondition("not_finalized", message)
                 .hint("run `shardline cluster finalize`"));
         }
-        if !catalog.schema_changes.is_empty()
-            || catalog.shards.keys().any(|it| catalog.is_joining(*it))
+        let changing = catalog
+            .schema_changes
+            .values()
+            .map(|it| format!("the schema change of job {}", it.job));
+        let joining = catalog.shards.values().filter(|it| catalog.is_joining(it.id));
+        if let Some(what) =
+            changing.chain(joining.map(|it| format!("adding shard {}", it.name))).next()
         {
-            let message = "a schema change or a new shard is not finished; SHOW JOBS lists it";
+            let message = format!("{what} is not finished");
             return Err(OperationError::precondition("busy", message)
                 .hint("retry when it has ended; see `shardline job list`"));
         }
