@@ -4,6 +4,16 @@ use crate::operations::{ends_with, json};
 use anyhow::{Context, Result, ensure};
 use shardline_tests::{UpCluster, import::checksums, sql, timing::HANG, wait};
 
+async fn wait_for_staged_tables(cluster: &UpCluster) -> Result<()> {
+    wait::until("the tables are staged", HANG, async || {
+        let staged = "SHOW TABLES FROM d LIKE '%shardline_restore%'";
+        let mut shard = cluster.connect_shard("s1").await?;
+        ensure!(!sql::rows(&mut shard, staged).await?.is_empty());
+        Ok(())
+    })
+    .await
+}
+
 /// Starts a task, and cancels it once it has processed `rows` rows.
 async fn cancel(
     cluster: &UpCluster,
@@ -91,13 +101,7 @@ mod slow {
         cancel(&cluster, &restore, "status", "loading rows", 100_001).await?;
         sql::run(&mut client, &["DELETE FROM d.a WHERE id = 1"]).await?;
         let write = async {
-            wait::until("the tables are staged", HANG, async || {
-                let staged = "SHOW TABLES FROM d LIKE '%shardline_restore%'";
-                let mut shard = cluster.connect_shard("s1").await?;
-                ensure!(!sql::rows(&mut shard, staged).await?.is_empty());
-                Ok(())
-            })
-            .await?;
+            wait_for_staged_tables(&cluster).await?;
             sql::run(&mut client, &["INSERT INTO d.a VALUES (-1, 1)"]).await
         };
         let (refusal, ()) = tokio::try_join!(ends_with(&cluster, 1, &restore), write)?;
@@ -111,9 +115,11 @@ mod slow {
         // The exchange waits for a transaction whose row the check before it could not see.
         sql::run(&mut client, &["DROP DATABASE d"]).await?;
         cancel(&cluster, &restore, "status", "loading rows", 100_001).await?;
-        let write = ["DELETE FROM d.a WHERE id = 1", "BEGIN", "INSERT INTO d.a VALUES (-2, 7)"];
-        sql::run(&mut client, &write).await?;
+        sql::run(&mut client, &["DELETE FROM d.a WHERE id = 1"]).await?;
         let commit = async {
+            // On MySQL, the restore's ALTER DATABASE would wait for an earlier transaction.
+            wait_for_staged_tables(&cluster).await?;
+            sql::run(&mut client, &["BEGIN", "INSERT INTO d.a VALUES (-2, 7)"]).await?;
             wait::until("the exchange", HANG, async || {
                 let status = json(&cluster, &["restore", "status"]).await?.to_string();
                 ensure!(status.contains("replacing the old tables"), "{status}");

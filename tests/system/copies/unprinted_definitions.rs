@@ -6,7 +6,7 @@ mod slow {
         operations::{ends_with, json},
     };
     use anyhow::{Context, Result, ensure};
-    use shardline_tests::{UpCluster, import::Source, sql};
+    use shardline_tests::{UpCluster, import::Source, server, sql};
 
     const TWO_SHARDS: [&str; 4] = ["--shards", "2", "--compute", "0"];
 
@@ -140,12 +140,15 @@ mod slow {
             "CREATE VIEW d.x AS SELECT GROUP_CONCAT(BINARY a ORDER BY id SEPARATOR x'FF') g FROM d.t",
         ];
         sql::run(&mut client, &setup).await?;
+        // MySQL itself stores the byte in a view as a character.
+        let joined = if server::is_mysql() { "61C3BF62" } else { "61FF62" };
+        assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.x").await?, joined);
 
         json(&cluster, &["restore", "start", &backup(&cluster).await?, "--overwrite", "--yes"])
             .await?;
         assert_eq!(sql::value(&mut client, "SELECT * FROM d.v").await?, r"a·\b");
         assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.b").await?, "61C3A962");
-        assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.x").await?, "61FF62");
+        assert_eq!(sql::value(&mut client, "SELECT HEX(g) FROM d.x").await?, joined);
         Ok(())
     }
 
