@@ -5,6 +5,7 @@ pub mod cache;
 pub mod call_dependencies;
 pub mod clause;
 pub mod coercible;
+pub mod compute;
 mod conjunct;
 pub mod cursor;
 mod ddl;

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::{collections::BTreeMap, process::Command};
 
 /// Our crates, bottom up, and which of the others each may import.
-const ALLOWED: [(&str, &str); 52] = [
+const ALLOWED: [(&str, &str); 49] = [
     ("allocator", ""),
     ("formats", ""),
     ("tidy", ""),
@@ -18,13 +18,11 @@ const ALLOWED: [(&str, &str); 52] = [
     ("value", "model binlog"),
     ("router", "model lexer syntax value"),
     ("txn", "model"),
-    ("repair", "model"),
     ("sim", "model txn"),
     ("merge", "router wire"),
-    ("compute", "model router syntax"),
     (
         "ddl",
-        "BASE lexer router error syntax wire mysql codec replicate backend txn txn-driver registry results cdc repair",
+        "BASE lexer router error syntax wire mysql codec replicate backend txn txn-driver registry results cdc",
     ),
     ("results", "model wire router backend error"),
     ("programs", "model wire codec router backend error results"),
@@ -35,10 +33,9 @@ const ALLOWED: [(&str, &str); 52] = [
     ("codec", "model lexer binlog mysql syntax value"),
     ("replicate", "BASE binlog mysql codec lexer syntax"),
     ("cdc", "BASE lexer binlog mysql"),
-    ("cdc-merger", "BASE binlog mysql cdc"),
     ("backend", "base model wire router txn"),
     ("stats", "BASE router backend"),
-    ("txn-driver", "BASE repair wire binlog mysql router txn backend"),
+    ("txn-driver", "BASE wire binlog mysql router txn backend"),
     ("error", "base model wire router backend txn-driver"),
     ("policy", "model"),
     ("accounts", "model policy wire router mysql error"),
@@ -48,21 +45,21 @@ const ALLOWED: [(&str, &str); 52] = [
     ("passthrough", "BASE router backend error"),
     (
         "proxy",
-        "BASE wire binlog mysql codec router txn backend txn-driver merge compute stats registry error ddl results programs rowwise cdc passthrough repair policy accounts governor audit syntax",
+        "BASE wire binlog mysql codec router txn backend txn-driver merge stats registry error ddl results programs rowwise cdc passthrough policy accounts governor audit syntax",
     ),
-    ("rebalancer", "BASE wire binlog mysql codec replicate cdc repair syntax"),
+    ("rebalancer", "BASE wire binlog mysql codec replicate cdc syntax"),
     ("admin", "BASE mysql"),
     ("local", "BASE admin"),
     ("config", "BASE policy wire router mysql admin monitor"),
     ("advisor", "lexer config syntax"),
     (
         "import",
-        "BASE wire binlog mysql codec replicate router ddl programs passthrough advisor syntax repair",
+        "BASE wire binlog mysql codec replicate router ddl programs passthrough advisor syntax",
     ),
-    ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax repair"),
-    ("failover", "BASE wire binlog mysql backend admin local backup repair"),
+    ("backup", "BASE policy binlog mysql codec replicate ddl router txn admin local syntax"),
+    ("failover", "BASE wire binlog mysql backend admin local backup"),
     ("monitor", "BASE wire admin local"),
-    ("operations", "BASE SERVICES cdc cdc-merger passthrough import repair syntax error registry"),
+    ("operations", "BASE SERVICES cdc passthrough import syntax error registry"),
     ("api", "BASE SERVICES advisor operations"),
     ("console", "BASE SERVICES advisor import operations api backend meta allocator"),
     ("tests", "BASE wire local"),

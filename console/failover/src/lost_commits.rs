@@ -3,8 +3,12 @@
 
 use crate::{PAUSE, Supervisor, SupervisorError, record::GroupRecord};
 use shardline_admin::server::place;
-use shardline_model::{catalog::Shard, id::ShardId, supervision::NoteKind};
-use shardline_repair::lost_commits::{self, Stage};
+use shardline_model::{
+    catalog::Shard,
+    id::ShardId,
+    repair::lost_commits::{self, Stage},
+    supervision::NoteKind,
+};
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},

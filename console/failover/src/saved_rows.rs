@@ -10,11 +10,11 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, Table, TableKind},
     id::TableId,
     predicate::owner_sql,
+    repair::lost_commits,
     retention_clock::RetentionClock,
     sql::quote_identifier,
     supervision::NoteKind,
 };
-use shardline_repair::lost_commits;
 use std::{sync::atomic::Ordering, time::Instant};
 
 /// Rows to save.

@@ -11,9 +11,9 @@ use shardline_model::{
     change::Change,
     id::ShardId,
     moves::{JobKind, JobPhase},
+    repair::lost_commits::{self, REPAIR_VERSION},
 };
 use shardline_rebalancer::driver::UNSAVED_COPIES;
-use shardline_repair::lost_commits::{self, REPAIR_VERSION};
 use std::{collections::BTreeMap, time::Duration};
 
 /// The kind of the records that say why a cluster binlog has stopped for good, by its id.

@@ -124,7 +124,7 @@ impl Operations {
     /// Writes the cluster binlog while this process leads, until `stop`.
     pub async fn run_binlog_merger(self: Arc<Self>, stop: Shutdown) {
         let binlog = self.control.binlog.clone();
-        shardline_cdc_merger::run(
+        shardline_cdc::merger::run(
             binlog,
             move || self.recovery.leads(),
             crate::accepted_loss::binlog_obstacle,

@@ -16,12 +16,12 @@ use shardline_meta_client::{
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     moves::JobPhase,
+    repair::lost_commits::Stage,
 };
 use shardline_monitor::{
     alarms::Alarm,
     inspection::{Language, Level},
 };
-use shardline_repair::lost_commits::Stage;
 use std::time::Duration;
 
 /// Timeout for querying a server's status.

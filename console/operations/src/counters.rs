@@ -11,10 +11,10 @@ use shardline_codec::{Query, Row, definition::keeping_defaults};
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::{ShardId, TableId},
+    repair::lost_commits::{self, Stage},
     sql::{quote_qualified, quote_string},
     swap::INTERNAL_DATABASE,
 };
-use shardline_repair::lost_commits::{self, Stage};
 use std::{
     collections::BTreeMap,
     sync::Arc,

@@ -33,8 +33,8 @@ use shardline_failover::{Supervisor, record::GroupRecord};
 use shardline_model::{
     catalog::Catalog,
     id::{Epoch, JobId, ShardId},
+    repair::lost_commits::{self, IndexState, Stage},
 };
-use shardline_repair::lost_commits::{self, IndexState, Stage};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicBool, Ordering},

@@ -4,21 +4,22 @@ use crate::{Operations, accepted_loss::AcceptedLoss, monitoring::facts::FactDept
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shardline_admin::{error::OperationError, server::number};
-use shardline_backup::archive::lifted_constraints::STAND_IN_COMMENT;
-use shardline_backup::logical::replace::check_not_following;
+use shardline_backup::{
+    archive::lifted_constraints::STAND_IN_COMMENT, logical::replace::check_not_following,
+};
 use shardline_base::unix_s;
-use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::TableKind,
     change::Change,
     id::ShardId,
     recycle::{RECYCLED_MAX, RecycleBin, RecycleChange, RecyclePolicy, RecycledTable},
+    repair::lost_commits,
+    reserved_names::is_staged,
     retention_clock::RetentionClock,
     sql::{quote_identifier, quote_string},
     swap::INTERNAL_DATABASE,
     version::Requires,
 };
-use shardline_repair::lost_commits;
 use shardline_syntax::ddl::ShownTable;
 use std::collections::{BTreeMap, BTreeSet};
 

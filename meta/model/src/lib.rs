@@ -42,6 +42,7 @@ pub mod record;
 pub mod recycle;
 pub mod reference_systems;
 pub mod renames;
+pub mod repair;
 pub mod replay;
 pub mod reserved_names;
 pub mod reshard;

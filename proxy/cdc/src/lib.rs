@@ -1,6 +1,6 @@
 //! The cluster binlog: one binlog for all shards, which every proxy serves like a replication source.
 //!
-//! `shardline_cdc_merger` merges the shards' binlogs and appends the result to a [`store`] on one
+//! [`merger`] merges the shards' binlogs and appends the result to a [`store`] on one
 //! shard. Schema changes and cutovers tell it their place by [`mark`]s in the shards' binlogs. A
 //! [`dump`] reads the store. `docs/internals/cluster-binlog.md` explains the design.
 
@@ -12,6 +12,7 @@ pub mod mark;
 pub mod statement;
 
 pub mod checkpoint;
+pub mod merger;
 pub mod store;
 
 pub mod dump;

@@ -5,8 +5,9 @@ use crate::execute::Executor;
 use bytes::Bytes;
 use shardline_backend::{PooledConnection, TextLimits, TextResult};
 use shardline_error::failure::{BackendFailure, Failure};
-use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_identifier};
-use shardline_repair::lost_commits::IndexState;
+use shardline_model::{
+    catalog::Catalog, id::ShardId, repair::lost_commits::IndexState, sql::quote_identifier,
+};
 use shardline_router::plan::ShardStatement;
 use shardline_txn::sql;
 use shardline_wire::OkPacket;

@@ -3,11 +3,11 @@
 
 use super::{Executor, compute::scratch::unreadable, outgoing::Outgoing, scatter::Sources};
 use shardline_backend::state::SqlLiteral;
-use shardline_compute::row_choice::{self, Counts, TaggedRow};
 use shardline_error::{SqlError, failure::Failure};
 use shardline_results::answer::Protocol;
-use shardline_router::plan::{
-    ChosenRows, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement,
+use shardline_router::{
+    compute::row_choice::{self, Counts, TaggedRow},
+    plan::{ChosenRows, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement},
 };
 use shardline_wire::row::TextRow;
 use std::{collections::BTreeSet, mem};

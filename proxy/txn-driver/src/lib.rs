@@ -213,7 +213,8 @@ impl Distributed {
         let catalog = self.meta.catalog();
         let replicas = catalog.shards.get(&shard).is_some_and(|found| !found.replicas.is_empty());
         let is_joining =
-            shardline_repair::joining_replica::marked_at(&self.meta.catalog(), shard).is_some();
+            shardline_model::repair::joining_replica::marked_at(&self.meta.catalog(), shard)
+                .is_some();
         self.setup.readiness(shard, (replicas || is_joining).then_some(replicas)).await
     }
 

@@ -3,8 +3,7 @@
 
 use crate::{error::Result, link::Link, switch::counters::Counters, tracker::Tracker};
 use shardline_base::unix_s;
-use shardline_model::import::Side;
-use shardline_repair::lost_commits::last_repaired;
+use shardline_model::{import::Side, repair::lost_commits::last_repaired};
 use std::time::{Duration, Instant};
 
 /// The interval between searches for changed accounts, and for clients' writes on the old server.

@@ -19,9 +19,9 @@ use shardline_model::{
     change::Change,
     id::{Epoch, Incarnation, JobId, MoveId},
     moves::{DesiredState, MoveState},
+    repair::lost_commits::Stage,
     reshard::Transfer,
 };
-use shardline_repair::lost_commits::Stage;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

@@ -14,11 +14,11 @@ use shardline_model::{
     catalog::{Catalog, Table},
     change::Change,
     er,
+    repair::schema_log,
     sql::{quote_identifier, quote_qualified},
     swap::{Attachments, Constraint, DefinitionSource, SwapStep, TriggerDefinition, dry_run},
 };
 use shardline_mysql::connection::text;
-use shardline_repair::schema_log;
 use shardline_syntax::{ddl::ShownTable, trigger::missing_columns};
 use std::time::Duration;
 

@@ -6,8 +6,8 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use shardline_formats::{Walker, layout};
+use shardline_model::repair::{lost_commits::IndexState, schema_log};
 use shardline_operations::{accepted_loss::AcceptedLoss, counters::Marks};
-use shardline_repair::{lost_commits::IndexState, schema_log};
 use shardline_tests::{
     Cluster, ClusterConfig, UpCluster, server::is_mysql, sql, timing::HANG, wait,
 };

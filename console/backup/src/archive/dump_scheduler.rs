@@ -26,9 +26,9 @@ use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     id::{Epoch, ShardId},
+    repair::lost_commits,
 };
 use shardline_mysql::account::Account;
-use shardline_repair::lost_commits;
 use std::{
     collections::BTreeMap,
     path::Path,

@@ -12,8 +12,8 @@ use shardline_model::{
     function,
     id::Epoch,
     import::ROUTES,
+    repair::lost_commits,
 };
-use shardline_repair::lost_commits;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// The inherited kinds of records. Schedules, alarm receivers and the rest belong to the original.
@@ -78,8 +78,8 @@ pub(super) fn essence(catalog: &Catalog) -> Catalog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shardline_model::repair::lost_commits::{REPAIR_VERSION, Stage};
     use shardline_model::{id::ShardId, record::Record};
-    use shardline_repair::lost_commits::{REPAIR_VERSION, Stage};
 
     #[test]
     fn a_pending_repair_is_archived_and_inherited() {

@@ -15,9 +15,9 @@ use shardline_codec::stopwords::Stopwords;
 use shardline_model::{
     catalog::{Catalog, Shard, TableKind},
     id::ShardId,
+    repair::lost_commits::Stage,
     schema::SchemaObject,
 };
-use shardline_repair::lost_commits::Stage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A database, and a table in it.

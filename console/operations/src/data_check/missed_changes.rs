@@ -6,8 +6,8 @@ use shardline_model::{
     catalog::Catalog,
     id::{Epoch, JobId},
     moves::{JobKind, JobPhase},
+    repair::schema_log::{BASELINE, ROWS_KEPT, State},
 };
-use shardline_repair::schema_log::{BASELINE, ROWS_KEPT, State};
 use std::collections::BTreeMap;
 
 /// A shard's log, without the entries.

@@ -5,17 +5,17 @@ use super::{
     loaded_rows::LoadedRows,
     sql::{Value, ValueKind},
 };
-use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::{Catalog, Table, TableKind},
     details::ForeignKey,
     global_index::GlobalIndex,
     id::{ShardId, TableId},
     predicate::owner_sql,
+    repair::lost_commits::Stage,
+    reserved_names::is_staged,
     sql::{quote_identifier, quote_qualified},
     swap::INTERNAL_DATABASE,
 };
-use shardline_repair::lost_commits::Stage;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,

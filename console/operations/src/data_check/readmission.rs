@@ -9,9 +9,9 @@ use shardline_model::{
     catalog::{Catalog, Shard},
     id::{JobId, ShardId},
     moves::JobKind,
+    repair::lost_commits::{self, IndexState, Stage},
     supervision::NoteKind,
 };
-use shardline_repair::lost_commits::{self, IndexState, Stage};
 use std::{sync::atomic::Ordering, time::Duration};
 
 /// Timeout for an operator's decision, whose writes may wait for a replica.

@@ -7,8 +7,8 @@ use shardline_model::{
     catalog::{Catalog, Table},
     details::ROW_ID,
     id::TableId,
+    repair::{lost_commits, schema_log::Entry},
 };
-use shardline_repair::{lost_commits, schema_log::Entry};
 
 /// The kind of the records. Each has a table's id as its name, and no content.
 const KIND: &str = "renumbered-tables";

@@ -15,20 +15,19 @@ use shardline_admin::{
     server::{Server, number},
 };
 use shardline_backup::server_dump::RowSelection;
-use shardline_failover::saved_rows::UnsavedRows;
-use shardline_failover::{Supervisor, claim::Premise};
+use shardline_failover::{Supervisor, claim::Premise, saved_rows::UnsavedRows};
 use shardline_model::{
     catalog::Shard,
     id::{Epoch, JobId, TableId},
+    repair::{
+        lost_commits::{self, Stage},
+        schema_log::{self, BASELINE, Entry, State},
+    },
     sql::{quote_qualified, quote_string},
 };
 use shardline_mysql::{
     account::endpoint,
     connection::{Connection, Error},
-};
-use shardline_repair::{
-    lost_commits::{self, Stage},
-    schema_log::{self, BASELINE, Entry, State},
 };
 use std::{
     collections::BTreeSet,

@@ -19,8 +19,8 @@ use shardline_failover::{Supervisor, saved_rows::UnsavedRows};
 use shardline_model::{
     catalog::{Catalog, Shard, Table},
     id::ShardId,
+    repair::lost_commits::{self, Stage},
 };
-use shardline_repair::lost_commits::{self, Stage};
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,

@@ -5,14 +5,14 @@
 use super::Topology;
 use crate::control::schema_copy::NOT_OURS;
 use shardline_admin::{error::OperationError, server::Server};
-use shardline_model::reserved_names::is_staged;
 use shardline_model::{
     catalog::{Catalog, Shard, Table, TableKind},
     id::ShardId,
     recycle::RecycledTable,
+    repair::lost_commits::Stage,
+    reserved_names::is_staged,
     sql::quote_qualified,
 };
-use shardline_repair::lost_commits::Stage;
 use std::time::{Duration, Instant};
 
 /// Maximum number of names in an error.

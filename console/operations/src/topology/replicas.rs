@@ -19,10 +19,10 @@ use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard},
     change::Change,
     differing_replicas,
+    repair::joining_replica,
     retention_clock::RetentionClock,
     supervision::FailoverPolicy,
 };
-use shardline_repair::joining_replica;
 use std::{
     sync::Arc,
     time::{Duration, Instant},

@@ -13,9 +13,9 @@ use shardline_model::{
     id::ShardId,
     moves::Throttle,
     placement::Placement,
+    repair::lost_commits::Stage,
     retention_clock::RetentionClock,
 };
-use shardline_repair::lost_commits::Stage;
 
 /// Estimates the rows and bytes of all user tables.
 const SIZES: &str = "SELECT COALESCE(SUM(table_rows), 0), COALESCE(SUM(data_length + index_length), 0) \

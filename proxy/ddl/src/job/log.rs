@@ -6,11 +6,11 @@ use shardline_error::SqlError;
 use shardline_model::{
     er,
     id::ShardId,
+    repair::{
+        lost_commits::{REPAIR_VERSION, Stage},
+        schema_log::{self, Entry, State},
+    },
     schema::{SchemaChange, SchemaEnd, SchemaStage},
-};
-use shardline_repair::{
-    lost_commits::{REPAIR_VERSION, Stage},
-    schema_log::{self, Entry, State},
 };
 use shardline_txn_driver::control::ControlError;
 use std::time::{Duration, Instant};

@@ -13,8 +13,8 @@ use shardline_model::{
     change::Change,
     details::ROW_ID,
     id::TableId,
+    repair::lost_commits::put,
 };
-use shardline_repair::lost_commits::put;
 use std::sync::Arc;
 
 /// The kind of the records. Each has a table's id as its name, and no content.

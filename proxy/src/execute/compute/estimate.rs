@@ -2,11 +2,13 @@
 
 use crate::execute::Executor;
 use shardline_backend::TextLimits;
-use shardline_compute::fetch_order::{FetchOrder, MANY_ROWS};
 use shardline_ddl::memo::SchemaVersion;
 use shardline_error::failure::Failure;
 use shardline_model::id::ShardId;
-use shardline_router::plan::{Compute, FullCopyLocation};
+use shardline_router::{
+    compute::fetch_order::{FetchOrder, MANY_ROWS},
+    plan::{Compute, FullCopyLocation},
+};
 
 /// Maximum length of a query whose estimate is cached, in bytes.
 const CACHED_SQL_BYTES_MAX: usize = 4_096;

@@ -8,11 +8,13 @@ use super::{
 use crate::execute::{Executor, transaction::branches::WatchFailure};
 use bytes::Bytes;
 use shardline_backend::PooledConnection;
-use shardline_compute::keys::KeyCollector;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::er;
 use shardline_results::diagnostics::Level;
-use shardline_router::plan::{Fetch, ShardStatement};
+use shardline_router::{
+    compute::keys::KeyCollector,
+    plan::{Fetch, ShardStatement},
+};
 use shardline_wire::row::TextRow;
 use std::time::Instant;
 

@@ -6,15 +6,16 @@ use crate::{
     execute::{Executor, relay::ColumnOverrides},
 };
 use shardline_backend::TextLimits;
-use shardline_compute::{
-    fetch_order::{FetchOrder, MANY_ROWS, ScanAction, ScanId},
-    keys::BATCH_MAX,
-};
 use shardline_ddl::{memo::SchemaVersion, spec::full_name};
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::id::ShardId;
 use shardline_router::{
-    FunctionDefinition, narrow_function_reads,
+    FunctionDefinition,
+    compute::{
+        fetch_order::{FetchOrder, MANY_ROWS, ScanAction, ScanId},
+        keys::BATCH_MAX,
+    },
+    narrow_function_reads,
     plan::{Compute, Fetch, FullCopyLocation, TableName, TopRows},
 };
 use shardline_txn_driver::open::BackendThread;

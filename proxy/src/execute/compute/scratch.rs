@@ -7,7 +7,6 @@ use shardline_backend::{
     BackendError, KeptTables, PooledConnection, StatementBatch, TextLimits, TextResult,
     state::{Names, SessionState, SqlLiteral, StateError},
 };
-use shardline_compute::fetch_order::MANY_ROWS;
 use shardline_ddl::spec::full_name;
 use shardline_error::{
     SqlError,
@@ -17,7 +16,10 @@ use shardline_model::{
     id::{Epoch, ShardId},
     sql::quote_identifier,
 };
-use shardline_router::plan::{Compute, Fetch, FetchColumn};
+use shardline_router::{
+    compute::fetch_order::MANY_ROWS,
+    plan::{Compute, Fetch, FetchColumn},
+};
 use std::{
     mem,
     sync::Arc,

@@ -7,7 +7,6 @@ use shardline_backend::{
     BackendError, TextLimits,
     state::{Names, SessionState},
 };
-use shardline_compute::definition;
 use shardline_ddl::{
     information_schema::view_collation_sql,
     shard::{definition::texts, exact_definition},
@@ -19,6 +18,7 @@ use shardline_error::{
 };
 use shardline_model::{global_index::GlobalIndex, sql::quote_identifier};
 use shardline_router::{
+    compute::definition,
     expand::with_plain_strings,
     lexer::SqlMode,
     plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName},

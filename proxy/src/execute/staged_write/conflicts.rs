@@ -7,12 +7,14 @@
 use super::batch::condition;
 use crate::execute::{Executor, compute::scratch::ComputeConnection};
 use shardline_backend::TextLimits;
-use shardline_compute::keys::{any_of, in_rounds};
 use shardline_ddl::memo::SchemaVersion;
 use shardline_error::failure::Failure;
 use shardline_model::{id::ShardId, sql::quote_qualified};
-use shardline_router::plan::{
-    ConflictProbe, Conflicts, Fetch, KeyColumn, Scatter, ShardStatement, StagedWrite, shard_tag,
+use shardline_router::{
+    compute::keys::{any_of, in_rounds},
+    plan::{
+        ConflictProbe, Conflicts, Fetch, KeyColumn, Scatter, ShardStatement, StagedWrite, shard_tag,
+    },
 };
 use std::collections::BTreeMap;
 

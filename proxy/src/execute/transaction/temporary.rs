@@ -234,7 +234,8 @@ impl Executor {
         let text =
             Box::pin(exact_definition::correct(&mut reader, table, text.unwrap_or_default()))
                 .await?;
-        let create = shardline_compute::definition::temporary(&text, &full, temp_table, true);
+        let create =
+            shardline_router::compute::definition::temporary(&text, &full, temp_table, true);
         Ok(Some(create.ok_or_else(|| SqlError::no_such_table(&table.database, &table.table))?))
     }
 

@@ -3,8 +3,7 @@
 
 use crate::execute::Executor;
 use shardline_error::{SqlError, failure::Failure};
-use shardline_model::catalog::Catalog;
-use shardline_repair::lost_commits::IndexState;
+use shardline_model::{catalog::Catalog, repair::lost_commits::IndexState};
 use shardline_router::{
     plan::{IndexLookup, Scatter},
     template::Template,

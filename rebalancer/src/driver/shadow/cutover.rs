@@ -9,14 +9,14 @@ use shardline_model::{
     catalog::Catalog,
     change::Change,
     moves::{MoveState, hold_max},
+    repair::{
+        lost_commits::Stage,
+        schema_log::{Entry, State},
+    },
     schema::{SchemaChange, SchemaStage},
     sql::quote_qualified,
     swap::{Attachments, conflict::RelatedTables},
     version::Requires,
-};
-use shardline_repair::{
-    lost_commits::Stage,
-    schema_log::{Entry, State},
 };
 use std::{
     sync::Arc,

@@ -11,8 +11,7 @@ use super::{
     Order, Place,
     lane::{Item, Part},
 };
-use crate::keys::Precision;
-use shardline_cdc::mark::Barrier;
+use crate::{mark::Barrier, merger::keys::Precision};
 use shardline_model::{binlog::incident_prefix, catalog::Catalog, schema::SchemaObject};
 use std::collections::BTreeSet;
 

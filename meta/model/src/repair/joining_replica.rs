@@ -1,7 +1,7 @@
 //! Marks the shards whose first replica is catching up. It cannot be promoted yet, so distributed
 //! transactions need not wait for it. No I/O.
 
-use shardline_model::{
+use crate::{
     catalog::Catalog,
     change::Change,
     id::{Epoch, ShardId},

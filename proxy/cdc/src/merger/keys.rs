@@ -1,7 +1,7 @@
 //! Hashes of the primary and unique key values in row changes. Two changes that share none may be
 //! reordered. No I/O.
 
-use crate::entry::Change;
+use crate::merger::entry::Change;
 use foldhash::{HashSet, fast::FixedState};
 use shardline_binlog::{Row, TableMap, Value, table_map::BINARY};
 use shardline_model::catalog::Catalog;

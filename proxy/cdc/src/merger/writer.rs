@@ -1,19 +1,19 @@
 //! Encodes transactions as the events of the cluster binlog, and divides them into files. No I/O.
 
-use crate::entry::Change;
+use crate::{
+    CdcError,
+    checkpoint::{File, Tail},
+    identity::{DOMAIN, Identity},
+    mark::Action,
+    merger::entry::Change,
+    store::Segment,
+};
 use shardline_binlog::{
     Family, TableMap,
     control::Checksum,
     encode::{self, CHECKSUM_LENGTH, FIRST_OFFSET, Frame, code},
     gtid::executed::ExecutedGtids,
     header::{EventFlags, HEADER_LENGTH},
-};
-use shardline_cdc::{
-    CdcError,
-    checkpoint::{File, Tail},
-    identity::{DOMAIN, Identity},
-    mark::Action,
-    store::Segment,
 };
 use shardline_model::details::ROW_ID;
 use std::borrow::Cow;

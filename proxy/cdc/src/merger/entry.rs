@@ -1,8 +1,8 @@
 //! What one transaction of a shard's binlog means for the cluster binlog.
 
+use crate::mark::Barrier;
 use bytes::Bytes;
 use shardline_binlog::Rows;
-use shardline_cdc::mark::Barrier;
 use shardline_model::id::ShardId;
 
 /// The id of a distributed transaction.

@@ -5,21 +5,21 @@
 //! behind it has been acknowledged, so no failover can lose what a round merges.
 
 use crate::{
-    combine::{combine, drop_unlinked_copies},
-    entry::Entry,
-    order::{Order, Output},
-    parse::{Parsed, Parser},
-    retention,
-    writer::Writer,
-};
-use futures_util::future::{select_all, try_join_all};
-use shardline_base::unix_s;
-use shardline_cdc::{
     CdcError, ClusterBinlog,
     checkpoint::{File, ShardProgress},
     mark::{Action, Markers},
+    merger::{
+        combine::{combine, drop_unlinked_copies},
+        entry::Entry,
+        order::{Order, Output},
+        parse::{Parsed, Parser},
+        retention,
+        writer::Writer,
+    },
     store::{Head, Store},
 };
+use futures_util::future::{select_all, try_join_all};
+use shardline_base::unix_s;
 use shardline_model::{
     binlog::BinlogSettings,
     catalog::Catalog,

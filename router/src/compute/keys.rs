@@ -1,8 +1,8 @@
 //! Collects lookup keys from fetched rows, and turns them into batches of per-shard conditions.
 
+use crate::plan::{KeyLiteral, SemiJoinFilter, ShardStatement, timestamp_condition};
 use foldhash::HashSet;
 use shardline_model::{id::ShardId, sql::quote_identifier};
-use shardline_router::plan::{KeyLiteral, SemiJoinFilter, ShardStatement, timestamp_condition};
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Maximum number of values in one IN list.

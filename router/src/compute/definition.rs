@@ -1,7 +1,7 @@
 //! Rewrites a table definition without the features that temporary tables do not support:
 //! partitions, FULLTEXT keys, foreign keys and system versioning. No I/O.
 
-use shardline_router::plan::TempTableSpec;
+use crate::plan::TempTableSpec;
 use shardline_syntax::ddl::{
     AttributeKind, Element, ElementKind, IndexKind, SYSTEM_VERSIONING, ShownTable,
 };

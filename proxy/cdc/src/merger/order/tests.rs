@@ -1,6 +1,7 @@
 //! Runs the commit protocol on simulated shards, and merges their binlogs with restarts.
 
 use super::*;
+use crate::{checkpoint::ShardProgress, mark::Barrier};
 use bytes::Bytes;
 use proptest::prelude::*;
 use shardline_binlog::{
@@ -10,7 +11,6 @@ use shardline_binlog::{
     gtid::{MariadbGtid, executed::Gtid},
     header::EventFlags,
 };
-use shardline_cdc::{checkpoint::ShardProgress, mark::Barrier};
 use shardline_model::schema::SchemaObject;
 use std::collections::{BTreeMap, BTreeSet};
 

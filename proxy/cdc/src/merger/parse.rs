@@ -1,14 +1,16 @@
 //! Groups one shard's binlog events into transactions, and classifies each by the rows that it has
 //! written in `_shardline`. No I/O.
 
-use crate::entry::{Change, Entry, Participants, Xid};
+use crate::{
+    mark,
+    merger::entry::{Change, Entry, Participants, Xid},
+};
 use bytes::Bytes;
 use shardline_binlog::{
     ChangeKind, Decoder, Event, EventBody, EventKind, Row, Rows, TableMap, Value,
     control::{Checksum, Query},
     gtid::executed::Gtid,
 };
-use shardline_cdc::mark;
 use shardline_model::{id::ShardId, swap::INTERNAL_DATABASE};
 use std::sync::Arc;
 

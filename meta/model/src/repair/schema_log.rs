@@ -2,16 +2,16 @@
 //! after it runs there. An outdated disk thereby shows which changes it lacks, and the other shards
 //! have their statements.
 
-use crate::lost_commits::REPAIR_VERSION;
-use serde::{Deserialize, Serialize};
-use shardline_model::{
+use crate::{
     catalog::Catalog,
     change::Change,
     er,
     id::{Epoch, JobId, ShardId},
+    repair::lost_commits::REPAIR_VERSION,
     schema::{ApplyDetection, SchemaChange, SchemaWork},
     sql::{quote_identifier, quote_string},
 };
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// The statements that create the table.

@@ -2,13 +2,13 @@
 //! repaired. Other shards may have parts of those transactions, so a data check repairs what it
 //! can, and then removes the mark.
 
-use serde::{Deserialize, Serialize};
-use shardline_model::{
+use crate::{
     catalog::Catalog,
     change::Change,
     id::{Epoch, ShardId, TableId},
     version::ClusterVersion,
 };
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The kind of the marks. They are empty, and named by their shard's number.

@@ -3,11 +3,11 @@
 //! A nonlocking read only suggests which rows to lock. Where a statement waits for locks, each shard
 //! locks one row more than suggested, and that row proves that the shard has no earlier ones.
 
-use crate::keys::any_of;
-use shardline_model::{id::ShardId, sql::quote_identifier};
-use shardline_router::plan::{
-    KeyLiteral, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement, shard_tag,
+use crate::{
+    compute::keys::any_of,
+    plan::{KeyLiteral, LocatedRows, RowChoice, RowLocator, Scatter, ShardStatement, shard_tag},
 };
+use shardline_model::{id::ShardId, sql::quote_identifier};
 use std::collections::BTreeMap;
 
 /// A row of a query that starts with a [`shard_tag`].
@@ -120,7 +120,7 @@ pub fn lock_by_key(choice: &RowChoice, rows: &[TaggedRow]) -> Option<Scatter> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shardline_router::plan::{ColumnRef, OrderKey, SortColumn};
+    use crate::plan::{ColumnRef, OrderKey, SortColumn};
 
     fn ordered(count: u64) -> RowChoice {
         let mut candidates = Scatter::step(Vec::new());

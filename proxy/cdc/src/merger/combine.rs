@@ -1,6 +1,6 @@
 //! Combines the shards' parts of a distributed transaction into one list of changes. No I/O.
 
-use crate::{
+use crate::merger::{
     entry::Change,
     keys::{Precision, TableKeys},
 };

@@ -1,7 +1,7 @@
 //! Tests of the order in which tables are fetched.
 
 use super::*;
-use shardline_router::plan::{ColumnCodec, FetchColumn, KeyLiteral, TableName};
+use crate::plan::{ColumnCodec, FetchColumn, KeyLiteral, TableName};
 
 const HEAD: &str = "SELECT `k`,`o` FROM `t`";
 

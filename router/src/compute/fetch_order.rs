@@ -1,11 +1,11 @@
 //! Chooses the order in which a compute plan's tables are fetched, and narrows each scan: to the
 //! keys that earlier scans returned, and to its first rows if the statement has a limit.
 
-use crate::keys::{BATCH_MAX, KeyCollector, Keys, any_of, in_rounds};
-use shardline_model::id::ShardId;
-use shardline_router::plan::{
-    Fetch, ReferenceScan, SemiJoinFilter, SemiJoinSource, ShardStatement, TopRows,
+use crate::{
+    compute::keys::{BATCH_MAX, KeyCollector, Keys, any_of, in_rounds},
+    plan::{Fetch, ReferenceScan, SemiJoinFilter, SemiJoinSource, ShardStatement, TopRows},
 };
+use shardline_model::id::ShardId;
 use std::{collections::BTreeMap, sync::Arc};
 
 /// Row count from which it pays to drop unused keys and to use LOAD DATA instead of INSERT.

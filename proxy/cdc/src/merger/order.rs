@@ -8,14 +8,17 @@ mod cycle;
 mod lane;
 
 use crate::{
-    entry::{Change, Entry, Participants, Xid},
-    parse::Parsed,
+    checkpoint::Progress,
+    mark::Action,
+    merger::{
+        entry::{Change, Entry, Participants, Xid},
+        parse::Parsed,
+    },
 };
 use cycle::Choice;
 use data_encoding::HEXLOWER;
 use foldhash::HashMap;
 use lane::{Item, Lane, Part, Slot};
-use shardline_cdc::{checkpoint::Progress, mark::Action};
 use shardline_model::{catalog::Catalog, id::ShardId};
 
 /// How many action ids and aborted transactions are remembered.

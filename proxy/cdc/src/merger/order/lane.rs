@@ -1,12 +1,15 @@
 //! The transactions of one shard that have been read but not merged.
 
 use crate::{
-    entry::{Change, Xid},
-    keys::{self, Precision},
+    checkpoint::ShardProgress,
+    mark::Barrier,
+    merger::{
+        entry::{Change, Xid},
+        keys::{self, Precision},
+    },
 };
 use foldhash::HashSet;
 use shardline_binlog::gtid::executed::{ExecutedGtids, Gtid};
-use shardline_cdc::{checkpoint::ShardProgress, mark::Barrier};
 use shardline_model::{catalog::Catalog, id::ShardId};
 use std::{
     cell::OnceCell,

@@ -1,6 +1,6 @@
 //! When a file of the cluster binlog is closed, and when it is purged. No I/O.
 
-use shardline_cdc::checkpoint::{File, Tail};
+use crate::checkpoint::{File, Tail};
 use shardline_model::binlog::BinlogSettings;
 
 /// A file is closed at this size, or at this share of either retention limit.

@@ -1,8 +1,7 @@
 //! Runs the merger on the leading proxy, and restarts it when the shards or the settings change.
 
-use crate::round::Merger;
+use crate::{CdcError, ClusterBinlog, merger::round::Merger, store::Store};
 use shardline_base::{BackoffConfig, Shutdown};
-use shardline_cdc::{CdcError, ClusterBinlog, store::Store};
 use shardline_model::{
     binlog::{BinlogSettings, KIND},
     catalog::{Catalog, ServerAddress},
