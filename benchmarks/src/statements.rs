@@ -23,6 +23,9 @@ const GROWTH: u64 = 10;
 const CACHE_MIB: u32 = 512;
 /// How long a case runs in one turn.
 const TURN: Duration = Duration::from_millis(80);
+/// The size of the UPDATE whose memory is measured, and the target for that.
+const LARGE_UPDATE_ROWS: u64 = 1_000_000;
+const LARGE_UPDATE_MIB_MAX: u64 = 512;
 
 /// Options of the statement cost benchmark
 #[derive(Clone, Debug, clap::Args)]
@@ -47,8 +50,10 @@ pub struct Args {
 /// A server does not start, a statement fails, or the results cannot be written.
 pub fn run(args: Args) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let lines = runtime.context("starting a runtime")?.block_on(measure(&args))?;
-    let markdown = report::markdown(&lines);
+    let runtime = runtime.context("starting a runtime")?;
+    let lines = runtime.block_on(measure(&args))?;
+    let rows = if args.smoke { 5_000 } else { LARGE_UPDATE_ROWS };
+    let markdown = report::markdown(&lines) + &runtime.block_on(measure_large_update(rows))?;
     println!("{markdown}");
     let Some(folder) = &args.results else { return Ok(()) };
     fs::create_dir_all(folder).context("creating the results directory")?;
@@ -90,6 +95,30 @@ async fn measure(args: &Args) -> Result<Vec<Line>> {
         lines.push(Line::new(case, times.map(median), round_trips));
     }
     Ok(lines)
+}
+
+/// Reports the proxy's peak memory after an UPDATE of many rows with an audit trigger.
+async fn measure_large_update(rows: u64) -> Result<String> {
+    let config = ClusterConfig { shards: 3, meta: 1, proxies: 1, ..Default::default() };
+    let cluster = Cluster::start(config).await?;
+    let mut session = cluster.connect(0).await?;
+    for statement in ["CREATE DATABASE d".to_owned(), "USE d".to_owned()]
+        .into_iter()
+        .chain(cases::audited_table(rows))
+    {
+        sql::run(&mut session, &[statement]).await?;
+    }
+
+    let begun = Instant::now();
+    sql::run(&mut session, &["UPDATE audited SET bal = bal + 1"]).await?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let peak_mib = cluster.proxies[0].process.resident_max_kib()? >> 10;
+    let audited = sql::value(&mut session, "SELECT SUM(amount) FROM history").await?;
+    ensure!(audited == rows.to_string(), "the trigger recorded {audited} of {rows} changes");
+    Ok(format!(
+        "\nAn UPDATE of {rows} rows with an audit trigger takes {seconds:.1} s. The proxy's peak memory is \
+         {peak_mib} MiB (target: {LARGE_UPDATE_MIB_MAX} MiB).\n"
+    ))
 }
 
 /// Returns the case's median latency in milliseconds.

@@ -48,16 +48,17 @@ const TABLES: [Table; 6] = [
     ("log", "id BIGINT PRIMARY KEY, note VARCHAR(60)", "id", |n, _| format!("{n},'line {n}'")),
 ];
 
+fn filled_table((name, columns, key, row): Table, rows: u64) -> impl Iterator<Item = String> {
+    let create = format!("CREATE TABLE {name} ({columns}) /*!999999 SHARD BY HASH ({key}) */");
+    let inserts = (1..=rows).step_by(INSERT_ROWS).map(move |first| {
+        let values = (first..=rows).take(INSERT_ROWS).map(|n| row(n, rows));
+        format!("INSERT INTO {name} VALUES ({})", Vec::from_iter(values).join("),("))
+    });
+    [create].into_iter().chain(inserts).chain([format!("ANALYZE TABLE {name}")])
+}
+
 /// The statements that create and select a database with `rows` rows per table.
 pub(super) fn database(rows: u64) -> impl Iterator<Item = String> {
-    let table = move |(name, columns, key, row): Table| {
-        let create = format!("CREATE TABLE {name} ({columns}) /*!999999 SHARD BY HASH ({key}) */");
-        let inserts = (1..=rows).step_by(INSERT_ROWS).map(move |first| {
-            let values = (first..=rows).take(INSERT_ROWS).map(|n| row(n, rows));
-            format!("INSERT INTO {name} VALUES ({})", Vec::from_iter(values).join("),("))
-        });
-        [create].into_iter().chain(inserts).chain([format!("ANALYZE TABLE {name}")])
-    };
     let step =
         "SELECT bal INTO b FROM acct WHERE id = k; UPDATE acct SET bal = b + 1 WHERE id = k; ";
     let routines = [
@@ -69,23 +70,32 @@ pub(super) fn database(rows: u64) -> impl Iterator<Item = String> {
             step.repeat(4)
         ),
     ];
-    let by_id = "/*!999999 SHARD BY HASH (id) */";
-    let batches = [
-        format!("CREATE TABLE audited (id BIGINT PRIMARY KEY, bal BIGINT NOT NULL) {by_id}"),
-        format!(
-            "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, acct BIGINT, amount BIGINT) {by_id}"
-        ),
-        format!(
-            "CREATE TABLE node (id BIGINT PRIMARY KEY, parent BIGINT, FOREIGN KEY (parent) REFERENCES node (id)) {by_id}"
-        ),
-        "INSERT INTO audited SELECT id, bal FROM acct WHERE id <= 1000".to_owned(),
-        "INSERT INTO node VALUES (1, NULL)".to_owned(),
-        "CREATE TRIGGER audit AFTER UPDATE ON audited FOR EACH ROW \
-         INSERT INTO history (acct, amount) VALUES (NEW.id, NEW.bal - OLD.bal)"
-            .to_owned(),
+    let nodes = [
+        "CREATE TABLE node (id BIGINT PRIMARY KEY, parent BIGINT, FOREIGN KEY (parent) REFERENCES node (id)) \
+         /*!999999 SHARD BY HASH (id) */",
+        "INSERT INTO node VALUES (1, NULL)",
     ];
     let create = [format!("CREATE DATABASE of_{rows}"), format!("USE of_{rows}")];
-    create.into_iter().chain(TABLES.into_iter().flat_map(table)).chain(routines).chain(batches)
+    let tables = TABLES.into_iter().flat_map(move |it| filled_table(it, rows));
+    create
+        .into_iter()
+        .chain(tables)
+        .chain(routines)
+        .chain(nodes.map(str::to_owned))
+        .chain(audited_table(1_000))
+}
+
+/// The statements that create the table `audited`, whose trigger records each update in `history`.
+pub(super) fn audited_table(rows: u64) -> impl Iterator<Item = String> {
+    let audit = [
+        "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, acct BIGINT, amount BIGINT) \
+         /*!999999 SHARD BY HASH (id) */",
+        "CREATE TRIGGER audit AFTER UPDATE ON audited FOR EACH ROW \
+         INSERT INTO history (acct, amount) VALUES (NEW.id, NEW.bal - OLD.bal)",
+    ];
+    let table: Table =
+        ("audited", "id BIGINT PRIMARY KEY, bal BIGINT NOT NULL", "id", |n, _| format!("{n},100"));
+    filled_table(table, rows).chain(audit.map(str::to_owned))
 }
 
 /// Statements that are timed together.
