@@ -139,7 +139,8 @@ impl Server {
     }
 
     pub(crate) async fn drop_object(&mut self, kind: ObjectKind, name: &Name) -> Result<()> {
-        self.run(format!("DROP {} IF EXISTS {}", kind.word(), name.quoted())).await
+        let dropped = self.run(format!("DROP {} IF EXISTS {}", kind.word(), name.quoted())).await;
+        dropped.map_err(|error| error.during(format!("drop {} {name}", kind.word().to_lowercase())))
     }
 
     /// Returns the kind of the view or sequence that has this name, which no table can have too.
@@ -216,7 +217,10 @@ impl Server {
         match self.run_create(&object).await {
             Err(error) if error.code() == Some(er::SPECIFIC_ACCESS_DENIED_ERROR) => {
                 object.set_definer("");
-                self.run_create(&object).await.map(|()| false)
+                let created = self.run_create(&object).await;
+                created
+                    .map(|()| false)
+                    .map_err(|error| error.during(format!("define {}", object.label())))
             }
             created => created.map(|()| true),
         }

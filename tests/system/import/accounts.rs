@@ -86,6 +86,7 @@ async fn restrictions_of_the_source_apply_in_the_cluster() -> Result<()> {
         "ALTER EVENT shop.dormant ENABLE",
     ];
     source.run(&["ALTER EVENT shop.dormant DISABLE", "SET GLOBAL event_scheduler = ON"]).await?;
+    source.run(&[super::stored_objects::MAY_DROP_ANY]).await?;
     sql::run(&mut client, &later).await?;
     let (code, _, messages) = import.output("rollback 1 --yes").await?;
     ensure!(code != Some(0) && messages.contains("would run event"), "{messages}");

@@ -13,7 +13,7 @@ use shardline_tests::{
 
 const STEP: &str = "UPDATE shop.gate SET n = n + 1";
 /// On MySQL, the import's account needs this for objects whose definer is `root`.
-const MAY_DROP_ANY: &str = "/*!80016 GRANT SYSTEM_USER ON *.* TO migrator */";
+pub(super) const MAY_DROP_ANY: &str = "/*!80016 GRANT SYSTEM_USER ON *.* TO migrator */";
 
 struct Standby {
     source: Source,
