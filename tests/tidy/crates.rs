@@ -22,7 +22,7 @@ const ALLOWED: [(&str, &str); 49] = [
     ("merge", "router wire"),
     (
         "ddl",
-        "BASE lexer router error syntax wire mysql codec replicate backend txn txn-driver registry results cdc",
+        "BASE lexer router error syntax wire mysql codec replicate backend txn txn-driver registry results cdc programs rowwise",
     ),
     ("results", "model wire router backend error"),
     ("programs", "model wire codec router backend error results"),
