@@ -13,7 +13,7 @@ const OF_STRINGS: &str = "CONCAT CONCAT_WS GROUP_CONCAT REPLACE INSTR STRCMP FIN
 const OF_STRING: &str = "ASCII ORD LENGTH CHAR_LENGTH LEFT RIGHT MID LPAD RPAD REVERSE REPEAT UPPER LOWER \
      SUBSTRING_INDEX QUOTE MD5 SHA1 SHA2 CRC32 TO_BASE64";
 /// Functions whose first argument is a number.
-const OF_NUMBER: &str = "ABS SIGN ROUND TRUNCATE MOD POW POWER SQRT ELT MAKE_SET EXPORT_SET BIT_COUNT SUM AVG FORMAT IF";
+const OF_NUMBER: &str = "ABS SIGN ROUND TRUNCATE MOD POW POWER SQRT ELT MAKE_SET EXPORT_SET BIT_COUNT SUM AVG FORMAT";
 /// Functions that nest a JSON argument, but quote a string.
 const OF_JSON: &str = "JSON_SET JSON_INSERT JSON_REPLACE JSON_ARRAY_APPEND JSON_ARRAY_INSERT";
 const OF_NEW_JSON: &str = "JSON_OBJECT JSON_ARRAY JSON_OBJECTAGG JSON_ARRAYAGG";
@@ -133,13 +133,13 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
     let is_number =
         |it: &Expr| matches!(it, Expr::Value(value) if matches!(value.value, Value::Number(..)));
     Some(match expr {
+        Expr::BinaryOp { left, op: Op::And | Op::Or | Op::Xor, right } => {
+            (vec![left, right], ValueForm::Truth)
+        }
         Expr::BinaryOp { left, op, right } => {
             let is_arithmetic = matches!(
                 op,
-                Op::And
-                    | Op::Or
-                    | Op::Xor
-                    | Op::Plus
+                Op::Plus
                     | Op::Minus
                     | Op::Multiply
                     | Op::Divide
@@ -154,14 +154,14 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
             (is_arithmetic || is_number(left) || is_number(right))
                 .then(|| (vec![&**left, right], ValueForm::Number))?
         }
-        Expr::UnaryOp {
-            op: UnaryOperator::Minus | UnaryOperator::BitwiseNot | UnaryOperator::Not,
-            expr,
+        Expr::UnaryOp { op: UnaryOperator::Minus | UnaryOperator::BitwiseNot, expr } => {
+            (vec![expr], ValueForm::Number)
         }
+        Expr::UnaryOp { op: UnaryOperator::Not, expr }
         | Expr::IsTrue(expr)
         | Expr::IsNotTrue(expr)
         | Expr::IsFalse(expr)
-        | Expr::IsNotFalse(expr) => (vec![expr], ValueForm::Number),
+        | Expr::IsNotFalse(expr) => (vec![expr], ValueForm::Truth),
         Expr::In { expr, target: InTarget::List(list), .. } if list.iter().all(is_number) => {
             (vec![expr], ValueForm::Number)
         }
@@ -189,6 +189,7 @@ pub(super) fn operands(expr: &Expr) -> Option<(Vec<&Expr>, ValueForm)> {
             let known = [
                 (OF_STRINGS, usize::MAX, ValueForm::Text),
                 (OF_STRING, 1, ValueForm::Text),
+                ("IF", 1, ValueForm::Truth),
                 (OF_NUMBER, 1, ValueForm::Number),
                 (OF_JSON, usize::MAX, ValueForm::Json),
                 (OF_NEW_JSON, usize::MAX, ValueForm::NewJson),

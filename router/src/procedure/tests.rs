@@ -16,6 +16,7 @@ fn shown(text: &SqlTemplate) -> String {
             ValueForm::Typed
             | ValueForm::Aggregated
             | ValueForm::Number
+            | ValueForm::Truth
             | ValueForm::Text
             | ValueForm::Json
             | ValueForm::NewJson,

@@ -60,6 +60,8 @@ pub enum ValueForm {
     Shown,
     /// An operand of arithmetic.
     Number,
+    /// An operand of a logical operator, or the condition of `IF()`.
+    Truth,
     /// An argument of a string function.
     Text,
     /// One of the possible results of `IFNULL`, `CASE` and the like, which aggregate their types.

@@ -96,6 +96,7 @@ impl<'a> Strings<'a> {
         let sql = match (form, destination) {
             (
                 ValueForm::Number
+                | ValueForm::Truth
                 | ValueForm::UnixTime
                 | ValueForm::Json
                 | ValueForm::NewJson

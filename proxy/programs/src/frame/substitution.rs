@@ -92,12 +92,12 @@ impl Frame {
         destination: Option<Storage>,
         is_portable: bool,
     ) -> Occurrence<'_> {
-        use ValueForm::{Aggregated, Number, Shown, Text, Typed};
+        use ValueForm::{Aggregated, Number, Shown, Text, Truth, Typed};
         let is_omitted =
             is_portable && self.conversion(variable).is_some_and(Conversion::is_optional);
         let form = if is_omitted && form == Shown { Typed } else { form };
         let needs_type =
-            destination.is_none() && matches!(form, Typed | Aggregated | Number | Text);
+            destination.is_none() && matches!(form, Typed | Aggregated | Number | Truth | Text);
         let sample = needs_type.then(|| self.sample(variable)).flatten();
         let is_null = sample.is_some();
         let value = sample.map_or(Cow::Borrowed(&self.values[variable]), Cow::Owned);
@@ -164,7 +164,16 @@ impl Frame {
             }
             (ValueForm::Number, _) if can_convert && value.loses_scale(is_mariadb) => converted(),
             (ValueForm::Typed | ValueForm::Aggregated, _) => value.typed(),
-            (ValueForm::Number, _) => value.operand(),
+            // MariaDB 11.8 tests the text of an ENUM variable or result, but the number of a column.
+            (ValueForm::Truth, _)
+                if can_convert
+                    && is_mariadb
+                    && value.is_member()
+                    && it.variable >= self.row_columns =>
+            {
+                converted()
+            }
+            (ValueForm::Number | ValueForm::Truth, _) => value.operand(),
             (ValueForm::Text, _) => value.assigned(Storage::Text),
             (ValueForm::NewJson, _) if self.is_quoted_in_json(it) => {
                 format!("CAST({} AS CHAR)", value.assigned(Storage::Text))

@@ -67,6 +67,11 @@ impl TypedValue {
         !is_mariadb && matches!(self.kind, Kind::Real { scale: Some(_), .. })
     }
 
+    /// Whether it is a value of an `ENUM` or a `SET`.
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(self.kind, Kind::Member(_))
+    }
+
     /// Whether it is a number of any type.
     pub(crate) fn is_number(&self) -> bool {
         matches!(self.literal, Value::Number(_))
