@@ -2,11 +2,8 @@
 
 mod host;
 
-use super::{audit_log::AuditCategory, implicit_commit::commit_before};
-use crate::{
-    execute::{Position, statement::Statement},
-    session::Session,
-};
+use super::{audit_log::AuditCategory, implicit_commit::commit_before, procedure::inner::Response};
+use crate::{execute::Position, session::Session};
 use shardline_backend::BackendStatement;
 use shardline_ddl::{
     DdlSession,
@@ -236,14 +233,20 @@ impl Session {
         };
         change::change_schema(self, &Ddl { kind, sql: create }, deadline).await?;
         let insert = insert(filling, table, &names, query);
-        let statement = Statement::text(&insert, position);
-        let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;
-        if inserted.is_err() {
-            // Without autocommit a transaction is open that uses the table.
-            self.exec.commit_implicitly().await?;
-            change::drop_tables(self, std::slice::from_ref(table), true, deadline).await?;
+        let inserted = Box::pin(self.response(&insert)).await.map_err(Failure::from);
+        // Like all DDL, it commits even without autocommit.
+        let committed = self.exec.commit_implicitly().await;
+        match inserted.and_then(|response| committed.map(|()| response)) {
+            Ok(Response::Ok(ok)) => {
+                self.exec.client.queue_ok(&OkPacket { status: self.exec.status(position), ..ok });
+                Ok(())
+            }
+            Ok(Response::Rows(_)) => Err(SqlError::internal("an INSERT returned rows").into()),
+            Err(failure) => {
+                change::drop_tables(self, std::slice::from_ref(table), true, deadline).await?;
+                Err(failure)
+            }
         }
-        inserted
     }
 }
 

@@ -24,3 +24,14 @@ DELETE FROM dr.* USING dr JOIN ds ON ds.id = dr.id + 100;
 SELECT * FROM dr ORDER BY id;
 DROP VIEW dw;
 DROP TABLE dr, ds;
+
+-- CREATE TABLE .. SELECT commits its rows, also without autocommit.
+CREATE TABLE kept_source (id INT PRIMARY KEY) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO kept_source VALUES (1), (2), (3);
+SET autocommit = 0;
+#! loose
+CREATE TABLE kept_copy SELECT * FROM kept_source;
+ROLLBACK;
+SET autocommit = 1;
+#! loose
+SELECT COUNT(*) FROM kept_copy;
