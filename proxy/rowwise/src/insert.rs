@@ -180,7 +180,7 @@ impl<H: Host> Run<'_, H> {
 
     /// Leaves out the ids that a single table's server generates, since a step that reads other shards
     /// can have those only if it does not name the column.
-    fn omit_server_ids(&self, info: &TableInfo, rows: &mut [NewRow]) {
+    pub(crate) fn omit_server_ids(&self, info: &TableInfo, rows: &mut [NewRow]) {
         let Some(id) = server_id(info) else { return };
         rows.iter_mut().filter(|row| self.generates_id(info, row)).for_each(|row| row[id] = None);
     }
@@ -388,6 +388,9 @@ impl<H: Host> Run<'_, H> {
         for is_retry in [false, true] {
             while is_upsert && let Some(old) = self.conflict(info, &keys, row, is_retry).await? {
                 if !insert.replaces {
+                    if !is_retry && !self.check_duplicate(info, row).await? {
+                        return Ok((Outcome::default(), false));
+                    }
                     return Ok((self.update_duplicate(insert, info, &old, row).await?, false));
                 }
                 let returning = self.returning.take();
@@ -424,17 +427,20 @@ impl<H: Host> Run<'_, H> {
     }
 
     /// Rejects NULL for a `NOT NULL` column. Without strict mode, a statement for several rows stores
-    /// the implicit default instead.
+    /// the implicit default instead, and a `TIMESTAMP` may get the current time.
     async fn check_nulls(&mut self, insert: &Insert, row: &mut NewRow) -> Result<(), H::Failure> {
         let table = &insert.table;
         for (at, column) in table.columns.iter().enumerate() {
-            // A server may replace NULL by a value that it generates.
-            let takes_null = column.nullable
-                || column.generated
-                || column.type_name() == "timestamp"
-                || table.auto_increment == Some(at);
             let is_null = row[at].as_ref().is_some_and(|it| it.value == Some(Value::Null));
-            if takes_null || !is_null || self.ignores {
+            if !is_null || column.nullable || column.generated || table.auto_increment == Some(at) {
+                continue;
+            }
+            let is_timestamp = column.type_name() == "timestamp";
+            if is_timestamp && self.settings.mode.is_mariadb() {
+                row[at] = Some(self.current_time(column).await?.into());
+            }
+            // On MySQL, `explicit_defaults_for_timestamp` decides.
+            if is_timestamp || self.ignores {
                 continue;
             }
 
@@ -546,7 +552,7 @@ pub(crate) fn new_rows<V: ExactSizeIterator>(
     rows.enumerate().map(place).collect()
 }
 
-fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) -> Sql {
+pub(crate) fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) -> Sql {
     let columns =
         (0..info.table.columns.len()).filter(|at| rows.iter().any(|row| row[*at].is_some()));
     let columns: Vec<usize> = columns.collect();

@@ -206,6 +206,8 @@ pub struct Outcome {
     pub is_skipped: bool,
     /// Whether it warned only about values that it adjusted to their columns.
     pub is_adjusted: bool,
+    /// Its warning about NULL for a `NOT NULL` column.
+    pub null_warning: Option<SqlError>,
 }
 
 /// One execution of a write.

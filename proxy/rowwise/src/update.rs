@@ -59,8 +59,15 @@ impl<H: Host> Run<'_, H> {
         let may_be_duplicate = keys
             .chain(info.locator.iter().copied())
             .any(|at| info.table.columns[at].generated || assignments.iter().any(|it| it.0 == at));
-        let is_rejected = |it: &Outcome| it.is_skipped && !it.is_adjusted;
         // MariaDB skips a duplicate key without a warning.
+        let must_change = self.ignores
+            && mode.is_mariadb()
+            && may_be_duplicate
+            && !fires_if_skipped
+            && self.changes_row(info, alias, old, &mut assignments).await?;
+        let is_rejected = |it: &Outcome| {
+            (it.is_skipped && !it.is_adjusted) || (must_change && matches!(it.counts, Some((_, 0))))
+        };
         let may_be_skipped = |it: &Outcome| {
             matches!(it.counts, Some((_, 0))) && (may_be_duplicate || is_rejected(it))
         };

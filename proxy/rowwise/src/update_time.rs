@@ -6,7 +6,7 @@ use crate::{
     change::{Assignments, reference},
     row::{Row, TableInfo},
 };
-use shardline_model::details::RowEvent;
+use shardline_model::{catalog::Column, details::RowEvent};
 
 impl<H: Host> Run<'_, H> {
     /// Returns the columns that show the current time to the triggers of a row, with their values.
@@ -37,18 +37,22 @@ impl<H: Host> Run<'_, H> {
         {
             return Ok(Vec::new());
         }
-        let now = |at: &usize| {
-            let digits = columns[*at].column_type.split(['(', ')']).nth(1).unwrap_or_default();
-            format!("NOW({digits})").into_bytes()
-        };
-        let values = self.evaluate(&Vec::from_iter(places.iter().map(now)), "").await?;
-        let stored =
-            places.into_iter().zip(values).map(|(at, it)| (at, it.assigned_to(&columns[at])));
-        Ok(stored.collect())
+        let mut times = Vec::new();
+        for at in places {
+            times.push((at, self.current_time(&columns[at]).await?));
+        }
+        Ok(times)
+    }
+
+    /// Returns the statement's time with the precision of a column.
+    pub(crate) async fn current_time(&mut self, column: &Column) -> Result<Value, H::Failure> {
+        let digits = column.column_type.split(['(', ')']).nth(1).unwrap_or_default();
+        let now = self.evaluate(&[format!("NOW({digits})").into_bytes()], "").await?.remove(0);
+        Ok(now.assigned_to(column))
     }
 
     /// Evaluates the assignments, and returns whether one gives its column another value.
-    async fn changes_row(
+    pub(crate) async fn changes_row(
         &mut self,
         info: &TableInfo,
         alias: Option<&str>,

@@ -2,11 +2,11 @@
 
 use crate::{
     Host, Outcome, Run, Value,
-    insert::{NewRow, new_rows},
+    insert::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
 };
-use shardline_model::details::RowEvent;
+use shardline_model::{details::RowEvent, er};
 use shardline_router::{
     lexer::SqlMode,
     write_plan::positions,
@@ -141,6 +141,44 @@ impl<H: Host> Run<'_, H> {
         Ok(Some(conditions))
     }
 
+    /// Has a server check the values of a row whose duplicate is locked, and keeps nothing. Returns false
+    /// if IGNORE skips the row.
+    pub(crate) async fn check_duplicate(
+        &mut self,
+        info: &TableInfo,
+        row: &NewRow,
+    ) -> Result<bool, H::Failure> {
+        // The row may belong on another shard than its duplicate, and so be written.
+        if !self.host.can_roll_back(&info.table).await {
+            return Ok(true);
+        }
+        let mut row = row.clone();
+        self.omit_server_ids(info, std::slice::from_mut(&mut row));
+        self.host.savepoint()?;
+        let tried = self.host.write(&insert_sql(info, false, false, &[row])).await;
+        let error = match tried {
+            Ok(_) => None,
+            Err(failure) => Some(H::error_of(&failure).cloned().ok_or(failure)?),
+        };
+        self.host.end_savepoint(true).await?;
+
+        let Some(error) = error.filter(|it| it.number != er::DUP_ENTRY) else { return Ok(true) };
+        if self.ignores
+            && [er::CONSTRAINT_FAILED, er::CHECK_CONSTRAINT_VIOLATED].contains(&error.number)
+        {
+            self.host.warn(&error);
+            return Ok(false);
+        }
+        let is_about_value = matches!(error.state, [b'2', b'2' | b'3', ..])
+            || [
+                er::WARN_DATA_TRUNCATED,
+                er::NO_DEFAULT_FOR_FIELD,
+                er::TRUNCATED_WRONG_VALUE_FOR_FIELD,
+            ]
+            .contains(&error.number);
+        if self.ignores && is_about_value { Ok(true) } else { Err(error.into()) }
+    }
+
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.
     pub(crate) async fn update_duplicate(
         &mut self,
@@ -152,10 +190,13 @@ impl<H: Host> Run<'_, H> {
         let (mode, names) =
             (self.settings.mode, (info.table.as_ref(), insert.row_alias.as_deref()));
         let mut new = self.known(info, row);
-        let given: Vec<usize> = (0..new.len())
-            .filter(|at| new[*at].as_ref().is_some_and(|it| *it != Value::Null))
-            .collect();
-        self.convert(info, &mut new, &given).await?;
+        let is_given = |at: &usize| {
+            !info.table.columns[*at].generated && info.table.auto_increment != Some(*at)
+        };
+        for at in new_values_read(insert, mode).filter(is_given) {
+            new[at].get_or_insert(Value::Null);
+        }
+        self.convert(info, &mut new, &Vec::from_iter(new_values_read(insert, mode))).await?;
         if new_values_read(insert, mode).any(|at| info.table.columns[at].generated) {
             self.generate(info, &mut new).await?;
         }
@@ -179,6 +220,13 @@ impl<H: Host> Run<'_, H> {
                 .push((*target, Expression::for_column(&sql, &info.table.columns[*target], mode)));
         }
         let done = self.update(info, (None, false), old, assignments).await?;
+        // Unlike an UPDATE, an INSERT of one row rejects NULL in every mode.
+        if let Some(error) =
+            done.null_warning.clone().filter(|_| insert.rows.len() == 1 && !self.ignores)
+        {
+            return Err(error.into());
+        }
+
         self.return_row(info, Some(old)).await?;
         let changed = done.counts.unwrap_or_default().1;
         let id = info

@@ -64,3 +64,33 @@ SET sql_mode = DEFAULT;
 SELECT id, small, code, CONCAT(day), kind + 0, n FROM keyed ORDER BY id;
 SELECT id, small, code, CONCAT(day), CONCAT(at), CONCAT(span), kind + 0, bits + 0, born + 0, n, next_small FROM item ORDER BY id;
 SELECT note FROM history ORDER BY id;
+
+-- The row of an upsert passes all checks of an INSERT, even if it is a duplicate.
+CREATE TABLE balance (id INT PRIMARY KEY, n INT NOT NULL, code INT, other INT, at TIMESTAMP NOT NULL DEFAULT '2001-01-01 00:00:00', seen DATETIME, UNIQUE (code), CHECK (n >= 0)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER booked AFTER UPDATE ON balance FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'book', NEW.id, NEW.n, NEW.code));
+INSERT INTO balance (id, n, code) VALUES (1, 500, 10), (2, 500, 20), (3, 500, 30);
+DELETE FROM history;
+#! mariadb error 4025
+INSERT INTO balance (id, n) VALUES (1, -50) ON DUPLICATE KEY UPDATE n = n + VALUES(n);
+#! mysql error 3819
+INSERT INTO balance (id, n) VALUES (1, -50) ON DUPLICATE KEY UPDATE n = n + VALUES(n);
+INSERT IGNORE INTO balance (id, n) VALUES (1, -50), (2, 5) ON DUPLICATE KEY UPDATE n = n + VALUES(n);
+INSERT INTO balance (id, n, code) VALUES (4, 1, 30), (5, 1, 30), (6, 1, 30) ON DUPLICATE KEY UPDATE n = n + VALUES(n);
+#! error 1364
+INSERT INTO balance (id) VALUES (1) ON DUPLICATE KEY UPDATE other = 1;
+
+-- No trigger fires for an update that IGNORE skips.
+INSERT IGNORE INTO balance (id, n) VALUES (1, 0) ON DUPLICATE KEY UPDATE code = 20;
+
+-- VALUES() has what the server would have stored.
+SET sql_mode = '';
+INSERT INTO balance (id) VALUES (1) ON DUPLICATE KEY UPDATE other = VALUES(n);
+#! error 1048
+INSERT INTO balance (id, n) VALUES (1, 0) ON DUPLICATE KEY UPDATE n = NULL;
+INSERT INTO balance (id, n) VALUES (3, 0), (7, 0) ON DUPLICATE KEY UPDATE n = NULL;
+SET sql_mode = DEFAULT, timestamp = 1600000000;
+#! mariadb
+INSERT INTO balance (id, n, at) VALUES (2, 0, NULL) ON DUPLICATE KEY UPDATE seen = VALUES(at);
+SET timestamp = DEFAULT;
+SELECT id, n, code, other, seen FROM balance ORDER BY id;
+SELECT note FROM history ORDER BY id;

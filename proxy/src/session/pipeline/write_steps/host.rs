@@ -25,6 +25,7 @@ use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
     catalog::{Column, Table, TableKind},
     details::Trigger,
+    er,
     id::TableId,
 };
 use shardline_programs::value::{ResultFormat, TypedValue, Value};
@@ -184,6 +185,8 @@ impl Host for SessionHost<'_> {
         match response {
             Response::Ok(ok) => {
                 outcome.is_adjusted = warnings.adjustments() == usize::from(ok.warnings);
+                outcome.null_warning =
+                    warnings.conditions().into_iter().find(|it| it.number == er::BAD_NULL_ERROR);
                 let words = ok.info.split(|byte| !byte.is_ascii_digit());
                 let mut numbers =
                     words.filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok());
