@@ -10,7 +10,6 @@ pub(crate) mod memos;
 pub mod panics;
 pub mod peers;
 pub(crate) mod policies;
-pub(crate) mod programs;
 pub(crate) mod self_checks;
 pub(crate) mod sessions;
 pub(crate) mod table_locks;

@@ -10,6 +10,7 @@ mod cursor;
 mod early_login;
 mod idle;
 mod login;
+mod nested;
 mod parameters;
 mod pipeline;
 mod prepared;
@@ -29,7 +30,7 @@ use shardline_error::{
 };
 use shardline_model::{er, id::Incarnation};
 use shardline_registry::{Kill, Registration, worker::WorkerSlot};
-use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, plan::TableName, router::Scratch};
+use shardline_router::{lexer::multibyte::AsciiUnsafeCharset, router::Scratch};
 use shardline_stats::{SlowDetails, StatementEnd};
 use shardline_wire::{
     auth::Scramble,
@@ -64,8 +65,6 @@ pub(crate) struct Session {
     pub(crate) host: String,
     /// The active roles.
     roles: Vec<String>,
-    /// The definer of the running procedure, whose privileges apply in place of the account's.
-    definer: Option<String>,
     /// Caches whether the account is exempt from privilege checks.
     known_rights: Option<pipeline::privileges::CachedExemption>,
     /// The authentication challenge from the handshake, for COM_CHANGE_USER.
@@ -74,27 +73,15 @@ pub(crate) struct Session {
     wide: Option<AsciiUnsafeCharset>,
     /// The table lock that the session holds.
     table_lock: Option<statements::lock_tables::HeldLock>,
-    /// The stack of running procedures, innermost last.
-    called: Vec<TableName>,
-    /// The stored functions that the proxy is interpreting.
-    functions: Vec<TableName>,
-    /// `None` until the running statement evaluates an expression or interprets a function.
-    subquery_reads: Option<statements::procedure::subqueries::SubqueryReads>,
-    running_writes: pipeline::write_steps::RunningWrites,
+    programs: shardline_programs::RunningPrograms,
+    /// How many [`pipeline::write_steps::StatementScope`]s are open.
+    open_scopes: usize,
     /// For an import's own session, the proxy's incarnation in which it began.
     importer: Option<Incarnation>,
-    /// Whether it runs an event, whose result sets nobody reads.
-    discards_results: bool,
     /// The tables that HANDLER has opened.
     handlers: shardline_rowwise::handler::Handlers,
-    /// How many statements and procedure calls are running inside one another.
-    nesting: u16,
     /// Whether no server had responded to this proxy at the login, nor at any command since.
     is_dialect_guessed: bool,
-    /// Rows that the running CALL has changed.
-    affected: u64,
-    /// The default collation of string variables in the innermost procedure.
-    text_collation: String,
     /// The transaction's shards, as published in the session registry.
     entered: pipeline::cutover_wait::EnteredShards,
     statements: Statements,
@@ -132,28 +119,21 @@ impl Session {
             admitted;
         let statements = Statements::new(&shared.settings().config.limits);
         let mut session = Session {
-            multi_statements: client.capabilities.contains(Capabilities::MULTI_STATEMENTS),
+            multi_statements: client.capabilities().contains(Capabilities::MULTI_STATEMENTS),
             user: String::new(),
             account: String::new(),
             login_slot: SessionSlot::default(),
             host: attempt.host.clone(),
             roles: Vec::new(),
-            definer: None,
             known_rights: None,
             scramble,
             wide: None,
             table_lock: None,
-            called: Vec::new(),
-            functions: Vec::new(),
-            subquery_reads: None,
-            running_writes: Default::default(),
+            programs: Default::default(),
+            open_scopes: 0,
             importer: None,
-            discards_results: false,
             handlers: Default::default(),
-            nesting: 0,
             is_dialect_guessed: !early_login::knows_servers(&shared),
-            affected: 0,
-            text_collation: String::new(),
             entered: pipeline::cutover_wait::EnteredShards::new(),
             statements,
             cursors: Arc::default(),
@@ -188,7 +168,7 @@ impl Session {
             let started = Instant::now();
             self.exec.observed.begin(started);
             let mut taken =
-                match self.exec.client.capabilities.contains(Capabilities::QUERY_ATTRIBUTES) {
+                match self.exec.client.capabilities().contains(Capabilities::QUERY_ATTRIBUTES) {
                     true => self.take_attributes(&mut command).map_err(Failure::from),
                     false => Ok(()),
                 };
@@ -209,28 +189,28 @@ impl Session {
             self.sync_entered_shards();
             self.exec
                 .registration
-                .set_pins(self.exec.temporary.is_any(), self.exec.named_locks.is_any());
+                .set_pins(self.exec.temporary().is_any(), self.exec.connections.has_named_locks());
             let ended = self.ended.take().unwrap_or_else(Instant::now);
             self.exec.shared.metrics.statement_seconds.record((ended - started).as_secs_f64());
             self.count(&command, &outcome, started, ended);
             drop(command);
-            if (outcome.is_err() || self.exec.client.connection.may_flush())
+            if (outcome.is_err() || self.exec.client.connection().may_flush())
                 && let Err(lost) = self.conclude(outcome).await
             {
                 break lost;
             }
             self.exec.registration.idle(ended);
             self.idle.begin(ended);
-            if self.exec.worker_slot.count_command()
+            if self.exec.connections.worker_mut().count_command()
                 && !self.exec.transaction.is_open()
-                && let Some(runtime) = self.exec.worker_slot.rebalance(ended)
+                && let Some(runtime) = self.exec.connections.worker_mut().rebalance(ended)
             {
                 self.idle = IdleTimer::default();
                 return Some(runtime);
             }
         };
         tracing::debug!(session = self.exec.registration.id, %reason, "session ended");
-        self.exec.branches.clear();
+        self.exec.connections.branches_mut().clear();
         // Boxed, because an idle session's future reserves memory for everything it may await.
         if self.table_lock.is_some() && Box::pin(self.unlock_tables()).await.is_err() {
             tracing::warn!(session = self.exec.registration.id, "cannot release its table locks");
@@ -257,7 +237,7 @@ impl Session {
         ended: Instant,
     ) {
         let (error, took) = (self.error_number(outcome), ended - started);
-        if self.exec.policy.is_engaged || error.is_some() {
+        if self.exec.running.policy().is_engaged || error.is_some() {
             pipeline::policy::end_statement(self, command, error, took);
         }
         if let Err(Failure::Client(_)) = outcome {
@@ -284,7 +264,7 @@ impl Session {
             outside: !self.exec.transaction.is_open(),
         };
         self.exec.shared.statistics.ended(
-            self.exec.worker_slot.worker(),
+            self.exec.connections.worker().worker(),
             &mut self.exec.observed,
             &end,
         );
@@ -294,7 +274,7 @@ impl Session {
     async fn next_command(&mut self) -> Result<Payload, ClientLost> {
         let timeout = self.exec.settings.idle_timeout(&self.exec.shared.startup.limits);
         let open = self.exec.transaction.is_open();
-        let (connection, kill) = (&mut self.exec.client.connection, &self.exec.registration.kill);
+        let (connection, kill) = (self.exec.client.connection(), &self.exec.registration.kill);
         let event = poll_fn(|cx| {
             if kill.is_draining() && !open {
                 return Poll::Ready(Event::Drained);
@@ -323,11 +303,11 @@ impl Session {
             }
             Event::Command(Err(error)) => Err(error.into()),
             Event::Killed => {
-                self.exec.client.connection.set_sequence(0);
+                self.exec.client.connection().set_sequence(0);
                 Err(Box::pin(self.goodbye(SqlError::connection_killed())).await)
             }
             Event::Drained => {
-                self.exec.client.connection.set_sequence(0);
+                self.exec.client.connection().set_sequence(0);
                 Err(Box::pin(self.goodbye(SqlError::shutting_down())).await)
             }
             Event::Idle => Err(ClientLost::Idle),
@@ -346,7 +326,7 @@ impl Session {
     async fn goodbye(&mut self, error: SqlError) -> ClientLost {
         self.exec.shared.metrics.error(&error);
         self.exec.client.queue_error(&error);
-        let connection = &mut self.exec.client.connection;
+        let connection = self.exec.client.connection();
         let told = async {
             connection.shutdown().await?;
             // A client that is still sending reads the error only once its data is consumed;
@@ -369,8 +349,8 @@ impl Session {
             Err(Failure::Sql(error)) => {
                 self.exec.shared.metrics.error(&error);
                 self.exec.diagnostics.error(&error);
-                self.exec.values.row_count = -1;
-                self.exec.tracked.clear();
+                self.exec.values_mut().row_count = -1;
+                self.exec.client.tracked().clear();
                 self.exec.client.queue_error(&error);
             }
         }
@@ -378,10 +358,7 @@ impl Session {
             return Err(ClientLost::Killed);
         }
         self.exec.client.flush(&self.exec.registration.kill).await?;
-        if self.exec.named_locks.are_lost()
-            || self.exec.temporary.is_lost()
-            || self.exec.sources.are_locks_lost()
-        {
+        if self.exec.connections.has_lost_state() {
             return Err(ClientLost::StateLost);
         }
         Ok(())

@@ -338,18 +338,6 @@ impl Mover {
         drain(flow, &mut session, limit).await
     }
 
-    /// Waits until the receiver has applied the sender's binlog up to `position`.
-    ///
-    /// # Errors
-    /// As [`Mover::drain`].
-    pub async fn drain_to(&self, position: &Position, limit: Duration) -> Result<(), MoveError> {
-        let reached = self.drain(limit).await?;
-        if reached >= *position {
-            return Ok(());
-        }
-        Err(self.step("catch up", format!("the binlog ends at {reached}, before {position}")))
-    }
-
     /// Returns the current end of the sender's binlog.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ pub(crate) fn check(tokens: &Tokens<'_>) -> Result<(), Refusal> {
         ));
     }
     // The catalog has all but routines, in UTF-8.
-    let is_routine = ["FUNCTION", "PROCEDURE"].iter().any(|word| tokens.is_keyword(kind, word));
+    let is_routine = tokens.is_any_keyword(kind, &["FUNCTION", "PROCEDURE"]);
     let needs_conversion = match tokens.mode.utf8_names {
         true => RawString::find(tokens).iter().any(|it| str::from_utf8(&it.value).is_err()),
         false => !tokens.sql.is_ascii(),
@@ -140,7 +140,7 @@ fn has_supplementary_member(tokens: &Tokens<'_>, from: usize) -> bool {
     let returns = (from + 1..tokens.len()).find(|at| {
         tokens.is_keyword(*at, "RETURNS") && tokens.kind(at - 1) == Some(TokenKind::RightParen)
     });
-    let is_list = |at: &usize| ["ENUM", "SET"].iter().any(|word| tokens.is_keyword(at + 1, word));
+    let is_list = |at: &usize| tokens.is_any_keyword(at + 1, &["ENUM", "SET"]);
     returns.filter(is_list).filter(|_| tokens.mode.utf8_names).is_some_and(|at| {
         (at..tokens.len())
             .take_while(|at| tokens.kind(*at) != Some(TokenKind::RightParen))

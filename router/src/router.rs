@@ -160,7 +160,7 @@ fn plan(
     if tokens.has_encoded_names() {
         return Err(Refusal::of_encoded_name());
     }
-    if digest.parameters > 0 && HOLD_VALUES.iter().any(|verb| tokens.is_keyword(0, verb)) {
+    if digest.parameters > 0 && tokens.is_any_keyword(0, &HOLD_VALUES) {
         return Err(Refusal::of_parameters());
     }
     reserved::names(&tokens)?;

@@ -265,9 +265,9 @@ fn kill(cursor: &mut Cursor<'_, '_>) -> Result<SessionStatement, Refusal> {
 /// their tokens. Without a limit, memory would grow with the square of the text's length.
 fn check_prefixes(tokens: &Tokens<'_>) -> Result<(), Refusal> {
     const PREFIXES_MAX: usize = 16;
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let is_prefix = |at: &usize| {
-        (is_any(at + 1, &["SHARDING", "ROUTE"]) && is_any(*at, &["EXPLAIN", "DESCRIBE", "DESC"]))
+        (tokens.is_any_keyword(at + 1, &["SHARDING", "ROUTE"])
+            && tokens.is_any_keyword(*at, &["EXPLAIN", "DESCRIBE", "DESC"]))
             || Cursor { tokens, index: *at }.are("SET STATEMENT")
     };
     match (0..tokens.len()).filter(is_prefix).nth(PREFIXES_MAX) {

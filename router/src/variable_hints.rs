@@ -42,7 +42,7 @@ impl VariableHints {
             return None;
         }
         let tokens = Lexer::tokenize(sql, mode).ok()?;
-        let is_write = |at| WRITES.iter().any(|verb| tokens.is_keyword(at, verb));
+        let is_write = |at| tokens.is_any_keyword(at, &WRITES);
         if !is_write(0) && !tokens.is_keyword(0, "WITH") {
             return None;
         }

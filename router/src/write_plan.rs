@@ -11,6 +11,7 @@ pub mod effects;
 mod explain;
 pub mod generated_values;
 mod local_parents;
+mod reach;
 mod same_key;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ use crate::{
 };
 use analysis::Analysis;
 use batching::Ordering;
+pub use reach::Reach;
 use shardline_model::{
     catalog::{Catalog, Table},
     details::{ForeignKey, ReferentialAction, RowEvent},
@@ -90,8 +92,8 @@ pub struct TriggerStep {
     pub tables: Vec<Arc<Table>>,
     /// Whether it may write to those.
     pub writes: bool,
-    /// Whether it does nothing but [append rows](appends) to those.
-    pub only_appends: bool,
+    /// What it may use.
+    pub reach: Reach,
 }
 
 /// The referential action of one foreign key.
@@ -126,8 +128,7 @@ impl WritePlan {
         for TableChange { table, steps, .. } in &mut changes {
             for step in steps {
                 if let Step::FireTrigger(step) = step {
-                    step.only_appends =
-                        appends::only_appends(table, step.position, view.sql_mode, catalog);
+                    step.reach = reach::of_trigger(table, step.position, view.sql_mode, catalog);
                 }
             }
         }

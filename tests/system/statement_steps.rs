@@ -254,7 +254,7 @@ async fn round_trips_of_batched_writes_do_not_grow_with_their_rows() -> Result<(
     }
     sql::run(&mut client, &setup).await?;
 
-    // The rows of an UPDATE or DELETE fill three pages.
+    // The rows fill three batches.
     let rows = Vec::from_iter((1..=2_500).map(|id| format!("({id}, {})", id - 1))).join(",");
     for statement in [
         format!("INSERT INTO node VALUES {rows}"),
@@ -278,11 +278,30 @@ async fn round_trips_of_batched_writes_do_not_grow_with_their_rows() -> Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trigger_on_other_tables_costs_only_its_own_statements_per_row() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    let setup = [
+        "CREATE TABLE total (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+        "INSERT INTO total VALUES (0, 0), (1, 0)",
+        "CREATE TRIGGER adding AFTER UPDATE ON a FOR EACH ROW UPDATE total SET n = n + NEW.n WHERE id = NEW.id % 2",
+    ];
+    sql::run(&mut client, &setup).await?;
+
+    let steps = analyze(&mut client, "UPDATE a SET n = id WHERE id <= 200").await?;
+    ensure!(steps.round_trips < 250, "{} round trips", steps.round_trips);
+    assert_eq!(
+        sql::rows(&mut client, "SELECT n FROM total ORDER BY id").await?,
+        [["10100"], ["10000"]]
+    );
+    Ok(())
+}
+
 mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn an_update_with_a_trigger_reads_more_rows_than_fit_in_its_buffer() -> Result<()> {
+    async fn writes_with_a_trigger_read_more_rows_than_fit_in_a_buffer() -> Result<()> {
         let (_cluster, mut client) = with_tables(1).await?;
         let setup = [
             "CREATE TABLE wide (id INT PRIMARY KEY, n INT, body MEDIUMTEXT) SHARD BY HASH (id)",
@@ -298,6 +317,17 @@ mod slow {
         sql::run(&mut client, &["UPDATE wide SET n = 1"]).await?;
         let found = sql::rows(&mut client, "SELECT COUNT(*), SUM(length) FROM sizes").await?;
         assert_eq!(found, [["140", "70000000"]]);
+
+        let others = [
+            "DELETE FROM sizes",
+            "UPDATE wide JOIN a ON a.id = wide.id + 1 SET wide.n = a.next",
+            "CREATE TABLE copy LIKE wide",
+            "CREATE TRIGGER copied AFTER INSERT ON copy FOR EACH ROW INSERT INTO sizes VALUES (-NEW.id, NEW.n)",
+            "INSERT INTO copy SELECT * FROM wide",
+        ];
+        sql::run(&mut client, &others).await?;
+        let found = sql::rows(&mut client, "SELECT COUNT(*), SUM(length) FROM sizes").await?;
+        assert_eq!(found, [["280", "70010010"]]);
         Ok(())
     }
 }

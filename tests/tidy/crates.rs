@@ -25,7 +25,7 @@ const ALLOWED: [(&str, &str); 49] = [
         "BASE lexer router error syntax wire mysql codec replicate backend txn txn-driver registry results cdc programs rowwise",
     ),
     ("results", "model wire router backend error"),
-    ("programs", "model wire codec router backend error results"),
+    ("programs", "model meta-client wire codec syntax router backend error results"),
     ("rowwise", "model codec router error programs"),
     ("meta-client", "base model"),
     ("meta", BASE),

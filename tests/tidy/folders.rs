@@ -86,6 +86,37 @@ fn session_has_its_methods_in_its_own_folder() {
 }
 
 #[test]
+fn executor_parts_keep_their_fields_private() {
+    let parts = [
+        "Variables",
+        "Transaction",
+        "Connections",
+        "Client",
+        "RunningStatement",
+        "RunningPrograms",
+    ];
+    let mut found = BTreeSet::new();
+    for (package, file, text) in sources().filter(|it| it.0.starts_with("proxy")) {
+        // In the proxy, `pub(crate)` opens a field to the session.
+        let open = if package == "proxy" { "    pub(crate) " } else { "    pub " };
+        for part in parts {
+            let Some((_, rest)) = text.split_once(&format!(" struct {part} {{\n")) else {
+                continue;
+            };
+            let is_part = ["proxy/backend", "proxy/programs"].contains(&&*package)
+                || file.starts_with("execute/");
+            let mut fields = rest.lines().take_while(|line| *line != "}");
+            assert!(
+                !is_part || !fields.any(|it| it.starts_with(open)),
+                "{package}/src/{file}: {part}"
+            );
+            found.extend(is_part.then_some(part));
+        }
+    }
+    assert_eq!(found, BTreeSet::from(parts));
+}
+
+#[test]
 fn crates_have_one_module_style() {
     for (package, file, _) in sources() {
         assert!(!file.ends_with("mod.rs"), "{package}/src/{file}: write foo.rs beside foo/");

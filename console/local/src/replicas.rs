@@ -22,12 +22,6 @@ impl LocalShards {
         self.state().is_ok_and(|state| find_server(&state, address).is_some())
     }
 
-    /// Returns whether this process runs the first server of a shard.
-    pub fn runs_shard(&self, shard: &str) -> bool {
-        let is_it = |state: ClusterDirState| state.shards.iter().any(|one| one.name == shard);
-        self.state().is_ok_and(is_it)
-    }
-
     /// Returns where the data of erased servers is kept.
     pub fn saved_data(&self) -> SavedData {
         SavedData::at(&self.folder.path(SAVED))

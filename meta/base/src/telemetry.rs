@@ -77,7 +77,7 @@ pub enum TelemetryError {
 }
 
 /// Log targets are module paths. These are the paths of earlier releases, and where their code is.
-const MOVED_TARGETS: [(&str, &str); 21] = [
+const MOVED_TARGETS: [(&str, &str); 23] = [
     ("shardline_proxy::distributed", "shardline_txn_driver"),
     ("shardline_proxy::backend", "shardline_backend"),
     ("shardline_proxy::schema_change", "shardline_ddl::job"),
@@ -89,6 +89,8 @@ const MOVED_TARGETS: [(&str, &str); 21] = [
     ("shardline_proxy::session::statements::ddl", "shardline_ddl::statement"),
     ("shardline_proxy::session::commit", "shardline_proxy::execute::transaction::commit"),
     ("shardline_proxy::session::branches", "shardline_proxy::execute::transaction::branches"),
+    ("shardline_proxy::session::statements::procedure", "shardline_programs::interpreter"),
+    ("shardline_ddl::memo", "shardline_meta_client::memo"),
     ("shardline_cdc_merger", "shardline_cdc::merger"),
     ("shardline_console::local", "shardline_local"),
     ("shardline_console::config", "shardline_config"),

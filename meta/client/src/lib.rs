@@ -22,6 +22,7 @@ mod watcher;
 
 pub mod generation;
 pub mod job;
+pub mod memo;
 pub mod mismatch;
 pub mod panic;
 pub mod pause;

@@ -268,19 +268,6 @@ impl AccountPrivileges {
         self.everywhere
     }
 
-    /// Returns the effective privileges at the given level.
-    pub fn on_scope(&self, scope: &Scope) -> Privileges {
-        match scope {
-            Scope::Everywhere => self.everywhere,
-            Scope::Database(name) => {
-                let own = self.databases.get(name).copied();
-                self.everywhere.union(own.unwrap_or_else(|| self.of_database(name)))
-            }
-            Scope::Table { database, table } => self.on(database, Some(table)),
-            Scope::Column { database, table, column } => self.on_column(database, table, column),
-        }
-    }
-
     /// Whether the database is visible to the account, which needs some privilege in it.
     pub fn reaches(&self, database: &str) -> bool {
         let in_databases = Privileges::all_on(&Scope::Database(String::new()));

@@ -380,11 +380,6 @@ impl BackendConnection {
         self.statements.len()
     }
 
-    /// Evicts a statement that the server reports as unknown or in need of re-preparation.
-    pub fn forget_statement(&mut self, id: u32) {
-        self.statements.remove(id);
-    }
-
     /// Prepares a statement under the applied state, or returns it from the cache. Restore the
     /// session's state first.
     ///

@@ -29,6 +29,7 @@ mod read_replicas;
 mod result;
 pub mod state;
 mod statements;
+pub mod variables;
 
 pub use batch::{SentBatch, StatementBatch};
 pub use cancel::Cancellation;

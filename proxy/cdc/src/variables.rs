@@ -118,15 +118,15 @@ fn uses(tokens: &Tokens<'_>, identity: &Identity) -> Vec<(Range<usize>, Use)> {
 fn is_select_item(tokens: &Tokens<'_>, range: &Range<usize>) -> bool {
     let count =
         |kind: TokenKind| (0..range.start).filter(|at| tokens.kind(*at) == Some(kind)).count();
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let ends =
         matches!(tokens.kind(range.end), None | Some(TokenKind::Comma | TokenKind::Semicolon));
     tokens.is_keyword(0, "SELECT")
         && (range.start == 1
             || tokens.kind(range.start.saturating_sub(1)) == Some(TokenKind::Comma))
-        && (ends || is_any(range.end, &["FROM", "LIMIT"]))
+        && (ends || tokens.is_any_keyword(range.end, &["FROM", "LIMIT"]))
         && count(TokenKind::LeftParen) == count(TokenKind::RightParen)
-        && !(0..range.start).any(|at| is_any(at, &["FROM", "WHERE", "ORDER", "GROUP"]))
+        && !(0..range.start)
+            .any(|at| tokens.is_any_keyword(at, &["FROM", "WHERE", "ORDER", "GROUP"]))
 }
 
 impl ClusterBinlog {

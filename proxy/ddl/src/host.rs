@@ -1,12 +1,12 @@
 //! What schema changes need of the proxy that runs them, and of the client's session.
 
-use crate::{job::SchemaChanges, memo::Memo, shard::built_in_functions::BuiltInFunctions};
+use crate::{job::SchemaChanges, shard::built_in_functions::BuiltInFunctions};
 use arc_swap::ArcSwapOption;
 use futures_util::future::BoxFuture;
 use shardline_backend::{PoolSet, TextResult, state::SessionState};
 use shardline_cdc::ClusterBinlog;
 use shardline_error::failure::Failure;
-use shardline_meta_client::{MetaClient, ProxyLease};
+use shardline_meta_client::{MetaClient, ProxyLease, memo::Memo};
 use shardline_model::{catalog::Catalog, definer::Definer, id::ShardId};
 use shardline_mysql::account::Account;
 use shardline_registry::{Registration, Registry};

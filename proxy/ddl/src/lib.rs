@@ -3,7 +3,6 @@
 
 mod host;
 pub mod job;
-pub mod memo;
 pub mod shard;
 pub mod statement;
 

@@ -248,7 +248,7 @@ fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
     if !tokens.is_keyword(0, "SELECT") {
         return items;
     }
-    let begins = |index: usize| BEFORE_ITEMS.iter().any(|word| tokens.is_keyword(index, word));
+    let begins = |index: usize| tokens.is_any_keyword(index, &BEFORE_ITEMS);
     let mut first = (1..tokens.len()).find(|index| !begins(*index)).unwrap_or(1);
     let mut index = first;
     while index < tokens.len() {
@@ -259,9 +259,7 @@ fn items(tokens: &Tokens<'_>) -> Vec<Range<usize>> {
                 items.push(first..index);
                 first = index + 1;
             }
-            Some(_) | None
-                if depth == 0 && AFTER_ITEMS.iter().any(|word| tokens.is_keyword(index, word)) =>
-            {
+            Some(_) | None if depth == 0 && tokens.is_any_keyword(index, &AFTER_ITEMS) => {
                 break;
             }
             Some(_) | None => {}
@@ -299,7 +297,6 @@ fn named(tokens: &Tokens<'_>, index: usize) -> Option<&'static str> {
 /// Matches an unqualified table name at token `index`, where only a table can appear.
 fn bare(tokens: &Tokens<'_>, index: usize, schema: &str) -> Option<&'static str> {
     let table = corrected(schema, &tokens.identifier(index)?)?;
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     // Parentheses that end before it belong to another clause, and an index hint has `FOR ORDER BY`.
     let mut depth = 0_usize;
     let before = (0..index).rfind(|at| tokens.kind(*at) != Some(TokenKind::LeftParen))?;
@@ -310,12 +307,13 @@ fn bare(tokens: &Tokens<'_>, index: usize, schema: &str) -> Option<&'static str>
             Some(TokenKind::LeftParen) => depth = depth.saturating_sub(1),
             _ => {}
         }
-        let is_clause = is_any(*at, &["SELECT", "WHERE", "HAVING", "SET"])
-            || (is_any(*at, &["ON"]) && !follows_comma)
-            || (is_any(*at, &["BY"]) && !is_any(at.wrapping_sub(2), &["FOR"]));
-        depth == 0 && (is_clause || is_any(*at, &BEFORE_TABLES))
+        let is_clause = tokens.is_any_keyword(*at, &["SELECT", "WHERE", "HAVING", "SET"])
+            || (tokens.is_any_keyword(*at, &["ON"]) && !follows_comma)
+            || (tokens.is_any_keyword(*at, &["BY"])
+                && !tokens.is_any_keyword(at.wrapping_sub(2), &["FOR"]));
+        depth == 0 && (is_clause || tokens.is_any_keyword(*at, &BEFORE_TABLES))
     })?;
-    let is_table = is_any(clause, &BEFORE_TABLES) && is_read(tokens, index);
+    let is_table = tokens.is_any_keyword(clause, &BEFORE_TABLES) && is_read(tokens, index);
     (is_table && tokens.kind(index + 1) != Some(TokenKind::Dot)).then_some(table)
 }
 
@@ -336,7 +334,7 @@ fn is_read(tokens: &Tokens<'_>, index: usize) -> bool {
     let Some(before) = index.checked_sub(1) else { return false };
     match tokens.kind(before) {
         Some(TokenKind::Comma | TokenKind::LeftParen) => true,
-        Some(TokenKind::Word) => BEFORE_TABLES.iter().any(|word| tokens.is_keyword(before, word)),
+        Some(TokenKind::Word) => tokens.is_any_keyword(before, &BEFORE_TABLES),
         Some(_) | None => false,
     }
 }
@@ -344,7 +342,7 @@ fn is_read(tokens: &Tokens<'_>, index: usize) -> bool {
 fn is_aliased(tokens: &Tokens<'_>, behind: usize) -> bool {
     match tokens.kind(behind) {
         Some(TokenKind::QuotedIdentifier) => true,
-        Some(TokenKind::Word) => !BEHIND_TABLES.iter().any(|word| tokens.is_keyword(behind, word)),
+        Some(TokenKind::Word) => !tokens.is_any_keyword(behind, &BEHIND_TABLES),
         Some(_) | None => false,
     }
 }

@@ -1,7 +1,10 @@
 //! The ways in which a statement can fail.
 
 use super::SqlError;
-use shardline_backend::BackendError;
+use shardline_backend::{
+    BackendError,
+    state::{LiteralError, StateError},
+};
 use shardline_base::chain;
 use shardline_wire::{ErrPacket, connection::ConnectionError};
 use std::time::Duration;
@@ -22,6 +25,24 @@ impl From<SqlError> for Failure {
         Failure::Sql(error)
     }
 }
+
+/// The proxy's own settings are valid, and few.
+macro_rules! internal_error {
+    ($($source:ty),*) => {$(
+        impl From<$source> for SqlError {
+            fn from(error: $source) -> Self {
+                SqlError::internal(error.to_string())
+            }
+        }
+
+        impl From<$source> for Failure {
+            fn from(error: $source) -> Self {
+                Failure::Sql(error.into())
+            }
+        }
+    )*};
+}
+internal_error!(StateError, LiteralError);
 
 impl From<ClientLost> for Failure {
     fn from(lost: ClientLost) -> Self {

@@ -57,11 +57,6 @@ impl SqlError {
         self.metric == "backend"
     }
 
-    /// Whether the proxy has denied a statement for lack of a privilege.
-    pub fn is_access_denied(&self) -> bool {
-        self.metric == "access_denied"
-    }
-
     fn new(
         number: u16,
         state: &[u8; 5],

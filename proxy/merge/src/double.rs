@@ -3,8 +3,7 @@
 
 use std::fmt::Write as _;
 
-/// The `decimals` value of a column without a fixed number of decimals.
-pub const DECIMALS_NOT_FIXED: u8 = 31;
+use shardline_wire::column::DECIMALS_NOT_FIXED;
 /// Values whose decimal point is further right than this use an exponent, unless they have
 /// fractional digits.
 const POINT_MAX: i32 = 15;

@@ -19,7 +19,6 @@ mod row;
 mod test_rows;
 mod variance;
 
-pub use double::DECIMALS_NOT_FIXED;
 pub use layout::RowFormat;
 pub use merger::{Merger, NeededSource, Step};
 

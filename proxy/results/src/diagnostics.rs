@@ -314,7 +314,7 @@ fn keeps_conditions(sql: &[u8], mode: SqlMode) -> bool {
             && (name.ends_with(b"warning_count") || name.ends_with(b"error_count"))
     };
     tokens.is_keyword(0, "GET")
-        || KEEPING.iter().any(|verb| tokens.is_keyword(0, verb))
+        || tokens.is_any_keyword(0, &KEEPING)
             && !(0..tokens.len()).any(reads)
             && (mode.is_mariadb() || (0..tokens.len()).any(counts))
 }

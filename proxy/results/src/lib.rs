@@ -5,4 +5,5 @@ pub mod answer;
 pub mod binary_row;
 pub mod checksum;
 pub mod diagnostics;
+pub mod held;
 pub mod stream;

@@ -3,14 +3,16 @@
 
 use crate::{
     Host, Outcome, Run, Value,
-    change::{Assignments, batch_update_sql},
+    change::batch_update_sql,
     row::{Row, TableInfo},
+    sql::Expression,
 };
 use shardline_model::{details::RowEvent, er};
 use shardline_router::{
-    write_plan::{Step, TableChange, TriggerStep},
+    write_plan::{Reach, Step, TableChange, TriggerStep},
     write_statement::Sql,
 };
+use std::borrow::Cow;
 
 /// The errors that a repetition would only get again after the same wait: `ER_LOCK_WAIT_TIMEOUT`, and
 /// the time limits of MariaDB and MySQL.
@@ -28,7 +30,7 @@ pub(crate) enum Write<'w> {
         /// The table's alias in the assignments.
         alias: Option<&'w str>,
         /// Those of each row.
-        assignments: &'w [Assignments],
+        assignments: &'w [Cow<'w, [(usize, Expression)]>],
     },
     Delete,
 }
@@ -162,7 +164,7 @@ impl<'r, H: Host> Run<'r, H> {
                 // A trigger may see the current time in a row that keeps its stored one.
                 let has_other_times = changed < matched
                     && !self
-                        .update_times(info, *alias, &batch.old[0], &mut assignments[0].clone())
+                        .update_times(info, *alias, &batch.old[0], &mut assignments[0].to_vec())
                         .await?
                         .is_empty();
                 if matched != batch.old.len() as u64 || has_other_times {
@@ -194,6 +196,12 @@ impl<'r, H: Host> Run<'r, H> {
             let mut new = batch.new.get(at).cloned().unwrap_or_default();
             firings.push(self.arguments(info, trigger, program, old, &mut new).await?);
         }
-        self.host.fire_appending(&info.table, trigger, program, firings).await
+        if step.reach == Reach::Appends {
+            return self.host.fire_appending(&info.table, trigger, program, firings).await;
+        }
+        for arguments in firings {
+            self.host.fire(&info.table, trigger, program, arguments).await?;
+        }
+        Ok(true)
     }
 }

@@ -1,7 +1,7 @@
 //! UPDATE and DELETE: the rows are locked and read first, then changed in batches or one at a time.
 
 use crate::{
-    Host, Outcome, Page, Run, TypedValue, Value,
+    Host, Outcome, Run, TypedValue, Value,
     batch::{Batch, Write},
     row::{Reference, Row, TableInfo},
     sql::Expression,
@@ -14,7 +14,11 @@ use shardline_model::{
 use shardline_router::side_effects;
 use shardline_router::write_plan::effects::is_checked_in_order;
 use shardline_router::write_statement::{Change, Sql, Target};
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Maximum number of rows of a statement with several targets.
+const JOINED_ROWS_MAX: usize = 5_000_000;
 
 /// Columns, and what is assigned to them from left to right.
 pub(crate) type Assignments = Vec<(usize, Expression)>;
@@ -55,7 +59,7 @@ pub(crate) fn update_sql(
 pub(crate) fn batch_update_sql(
     info: &TableInfo,
     alias: Option<&str>,
-    assignments: &Assignments,
+    assignments: &[(usize, Expression)],
     rows: &[Row],
 ) -> Sql {
     let head = format!("UPDATE {} FORCE INDEX (PRIMARY)", reference(info, alias));
@@ -65,7 +69,7 @@ pub(crate) fn batch_update_sql(
 fn with_assignments(
     head: &str,
     info: &TableInfo,
-    assignments: &Assignments,
+    assignments: &[(usize, Expression)],
     condition: &str,
 ) -> Sql {
     let assign = |(at, value): &(usize, Expression)| {
@@ -88,6 +92,54 @@ fn locking_query(items: &[u8], change: &Change, order: &str) -> Sql {
         b" FOR UPDATE",
     ]
     .concat()
+}
+
+/// Whether the locking query evaluates an assignment, which may read other rows.
+fn is_evaluated(change: &Change, value: &Expression) -> bool {
+    change.reads_others && value.value.is_none() && !value.is_default()
+}
+
+/// A statement with several targets changes one table after the other, so it keeps all their rows.
+fn check_joined_rows(count: usize) -> Result<(), SqlError> {
+    if count <= JOINED_ROWS_MAX {
+        return Ok(());
+    }
+    let what = format!(
+        "a statement that changes several tables with cross-shard foreign keys or triggers matches over {JOINED_ROWS_MAX} rows"
+    );
+    Err(SqlError::not_supported(what, "change one table at a time, or narrow the WHERE clause"))
+}
+
+/// A row that is to be updated or deleted.
+#[derive(Clone)]
+struct LockedRow<'a> {
+    old: Row,
+    assignments: Cow<'a, [(usize, Expression)]>,
+}
+
+impl<'a> LockedRow<'a> {
+    /// Takes one target's values from a row of the locking query; `None` if an outer join has found none.
+    fn read(
+        change: &Change,
+        info: &TableInfo,
+        own: &'a Assignments,
+        values: &mut impl Iterator<Item = TypedValue>,
+    ) -> Option<Self> {
+        let old = info.row(&mut values.by_ref().map(TypedValue::into_literal));
+        let mut assignments = Cow::Borrowed(&own[..]);
+        for (number, (at, _)) in own.iter().enumerate().filter(|it| is_evaluated(change, &it.1.1)) {
+            let value = values.next().map(|it| it.assigned_to(&info.table.columns[*at]));
+            assignments.to_mut()[number].1 = value.unwrap_or(Value::Null).into();
+        }
+        let is_real = info.locator.iter().any(|at| old[*at] != Some(Value::Null));
+        (is_real || !change.reads_others).then_some(Self { old, assignments })
+    }
+
+    /// A join may return a row several times. `seen` has a hash of each earlier one.
+    fn is_first(&self, change: &Change, info: &TableInfo, seen: &mut BTreeSet<u128>) -> bool {
+        let hash = || xxh3_128((info.locate(&[&self.old]) + &info.name).as_bytes());
+        !change.reads_others || !info.has_primary_key() || seen.insert(hash())
+    }
 }
 
 impl Outcome {
@@ -141,74 +193,67 @@ impl<H: Host> Run<'_, H> {
         }
     }
 
+    /// Locks all rows, and then changes them. A single target has only one page in memory.
     async fn change_locked(&mut self, change: &Change) -> Result<Outcome, H::Failure> {
-        if let [target] = change.targets.as_slice()
-            && !change.reads_others
-            && !self.settings.calls_functions
-            && self.info(&target.table).has_plain_locator()
-        {
-            return Box::pin(self.change_in_pages(change, target)).await;
-        }
-
+        let targets = Vec::from_iter(
+            change.targets.iter().map(|it| (self.info(&it.table), self.assignments(it))),
+        );
+        let (mut locked, sorts_here) = self.lock_rows(change).await?;
         let mut total = Outcome::default();
-        for (target, rows) in change.targets.iter().zip(self.lock_rows(change).await?) {
-            let info = self.info(&target.table);
-            self.return_row(&info, None).await?;
-            self.change_rows(&info, target, rows, &mut total).await?;
-        }
-        Ok(total)
-    }
-
-    /// Locks all rows of a single table, and then changes them with only one page in memory.
-    async fn change_in_pages(
-        &mut self,
-        change: &Change,
-        target: &Target,
-    ) -> Result<Outcome, H::Failure> {
-        let info = self.info(&target.table);
-        let prefix = column_prefix(&info, target);
-        let order = if change.is_ordered() { String::new() } else { info.key_order(&prefix) };
-        let sql = locking_query(info.select_list(&prefix).as_bytes(), change, &order);
-        let mut locked = self.host.open_rows(&sql).await?;
-        if !self.ignores && self.applies_strict_mode(change) {
-            self.host.check_strict_mode().await?;
-        }
-        self.return_row(&info, None).await?;
-
-        let assignments = self.assignments(target);
-        let mut total =
-            Outcome { counts: (!assignments.is_empty()).then_some((0, 0)), ..Outcome::default() };
+        let mut found = vec![Vec::new(); targets.len()];
+        let mut seen = BTreeSet::new();
+        self.return_row(&targets[0].0, None).await?;
         loop {
-            let Page { rows, is_exact } =
-                self.host.next_rows(&mut locked, info.located_rows_max()).await?;
-            if rows.is_empty() {
+            let page = self.host.next_rows(&mut locked).await?;
+            let is_last = page.is_empty();
+            for values in page {
+                let mut values = values.into_iter();
+                for ((info, own), found) in targets.iter().zip(&mut found) {
+                    let row = LockedRow::read(change, info, own, &mut values);
+                    found.extend(row.filter(|it| it.is_first(change, info, &mut seen)));
+                }
+            }
+            if targets.len() > 1 && !is_last {
+                check_joined_rows(found.iter().map(Vec::len).sum())?;
+                continue;
+            }
+
+            for (((info, _), target), rows) in targets.iter().zip(&change.targets).zip(&mut found) {
+                if sorts_here {
+                    rows.sort_by_cached_key(|it| info.sort_key(&it.old));
+                }
+                self.change_rows(info, target, std::mem::take(rows), &mut total).await?;
+            }
+            if is_last {
                 return Ok(total);
             }
-            let mut rows =
-                Vec::from_iter(rows.into_iter().map(|values| info.row(&mut values.into_iter())));
-            if !is_exact {
-                rows = self.reread_page(&info, rows).await?;
-            }
-            let rows = rows.into_iter().map(|row| (row, assignments.clone()));
-            self.change_rows(&info, target, rows.collect(), &mut total).await?;
         }
     }
 
-    /// Reads locked rows again. Those that a referential action has removed stay as they were.
-    async fn reread_page(
-        &mut self,
-        info: &TableInfo,
-        mut rows: Vec<Row>,
-    ) -> Result<Vec<Row>, H::Failure> {
-        if !self.may_have_changed(info) {
-            return self.reread_all(info, &rows).await;
-        }
-        for row in &mut rows {
-            if let Some(current) = self.reread(info, row).await? {
-                *row = current;
+    /// Runs the query that locks each target's rows, and evaluates the expressions that may read other
+    /// rows. Also returns whether its rows lack the order of their key.
+    async fn lock_rows(&mut self, change: &Change) -> Result<(H::Rows, bool), H::Failure> {
+        let (mut items, mut order, mut sorts_here) = (Vec::new(), String::new(), false);
+        for target in &change.targets {
+            let info = self.info(&target.table);
+            let prefix = column_prefix(&info, target);
+            items.push(info.select_list(&prefix).into_bytes());
+            let own = self.assignments(target);
+            let evaluates = own.iter().any(|it| is_evaluated(change, &it.1));
+            if evaluates {
+                let on_old = self.on_old_row(&info, target.alias.as_deref(), &own).await?;
+                let pairs = on_old.into_iter().zip(&own);
+                items.extend(pairs.filter(|(_, it)| is_evaluated(change, &it.1)).map(|it| it.0));
+            }
+            if change.targets.len() == 1 && !change.is_ordered() {
+                // To sort a join, a server would store the new values in columns of their own types,
+                // which round or clip a DOUBLE.
+                sorts_here = evaluates && change.order_and_limit.is_empty();
+                order = if sorts_here { String::new() } else { info.key_order(&prefix) };
             }
         }
-        Ok(rows)
+        let sql = locking_query(&items.join(&b','), change, &order);
+        Ok((self.open_rows(&sql, self.applies_strict_mode(change)).await?, sorts_here))
     }
 
     /// Updates or deletes locked rows, and adds the response to `total`.
@@ -216,10 +261,11 @@ impl<H: Host> Run<'_, H> {
         &mut self,
         info: &TableInfo,
         target: &Target,
-        rows: Vec<(Row, Assignments)>,
+        rows: Vec<LockedRow<'_>>,
         total: &mut Outcome,
     ) -> Result<(), H::Failure> {
-        let (rows, assignments): (Vec<Row>, Vec<Assignments>) = rows.into_iter().unzip();
+        let (rows, assignments): (Vec<_>, Vec<_>) =
+            rows.into_iter().map(|it| (it.old, it.assignments)).unzip();
         if target.assignments.is_empty() {
             total.affected += self.delete(info, &rows).await?;
             return Ok(());
@@ -240,12 +286,12 @@ impl<H: Host> Run<'_, H> {
             }
             for (old, assignments) in old.iter().zip(assignments) {
                 let Some(old) = self.current(info, old.clone()).await? else { continue };
-                let done =
-                    self.update(info, (alias, fires_if_skipped), &old, assignments.clone()).await?;
-                total.add_update(&Outcome {
-                    counts: Some((1, done.counts.unwrap_or_default().1)),
-                    ..done
-                });
+                let done = self
+                    .update(info, (alias, fires_if_skipped), &old, assignments.to_vec())
+                    .await?;
+                let (matched, changed) = done.counts.unwrap_or_default();
+                let matched = if done.has_failed_check() { matched } else { 1 };
+                total.add_update(&Outcome { counts: Some((matched, changed)), ..done });
             }
         }
         Ok(())
@@ -306,83 +352,7 @@ impl<H: Host> Run<'_, H> {
             _ => self.check_new(&info, &[&new], &[]).await,
         };
         // A missing parent is no error for rows that had this value before.
-        let is_undone = checked
-            .as_ref()
-            .err()
-            .and_then(H::error_of)
-            .is_some_and(crate::constraints::is_violation);
-        if !is_undone {
-            checked?;
-        }
-        self.host.end_savepoint(is_undone).await?;
-        Ok((!is_undone).then_some(outcome))
-    }
-
-    /// Locks each target's rows, and returns them with their assignments. Expressions are evaluated
-    /// now if they may read other rows.
-    async fn lock_rows(
-        &mut self,
-        change: &Change,
-    ) -> Result<Vec<Vec<(Row, Assignments)>>, H::Failure> {
-        let (mut items, mut order) = (Vec::new(), String::new());
-        let is_evaluated = |value: &Expression| {
-            change.reads_others && value.value.is_none() && !value.is_default()
-        };
-        let mut sorts_here = false;
-        for target in &change.targets {
-            let info = self.info(&target.table);
-            let prefix = column_prefix(&info, target);
-            items.push(info.select_list(&prefix).into_bytes());
-            let own = self.assignments(target);
-            let on_old = self.on_old_row(&info, target.alias.as_deref(), &own).await?;
-            items.extend(
-                on_old.into_iter().zip(&own).filter(|(_, it)| is_evaluated(&it.1)).map(|it| it.0),
-            );
-            if change.targets.len() == 1 && !change.is_ordered() {
-                // To sort a join, a server would store the new values in columns of their own types,
-                // which round or clip a DOUBLE.
-                sorts_here =
-                    change.order_and_limit.is_empty() && own.iter().any(|it| is_evaluated(&it.1));
-                order = if sorts_here { String::new() } else { info.key_order(&prefix) };
-            }
-        }
-        let sql = locking_query(&items.join(&b','), change, &order);
-        let mut found = vec![Vec::new(); change.targets.len()];
-        let mut seen = BTreeSet::new();
-        let templates: Vec<_> =
-            change.targets.iter().map(|it| (self.info(&it.table), self.assignments(it))).collect();
-        let rows = if self.applies_strict_mode(change) {
-            self.query_new_values(&sql).await?
-        } else {
-            self.host.query_exactly(&sql).await?
-        };
-        for values in rows {
-            let mut values = values.into_iter();
-            for ((info, template), found) in templates.iter().zip(&mut found) {
-                let (row, mut assignments) = (
-                    info.row(&mut values.by_ref().map(TypedValue::into_literal)),
-                    template.clone(),
-                );
-                for (at, value) in assignments.iter_mut().filter(|it| is_evaluated(&it.1)) {
-                    *value = values
-                        .next()
-                        .map_or(Value::Null, |it| it.assigned_to(&info.table.columns[*at]))
-                        .into();
-                }
-                // A join may return a row several times, and an outer join may return none.
-                let is_real = info.locator.iter().any(|at| row[*at] != Some(Value::Null));
-                let is_first = !change.reads_others
-                    || !info.has_primary_key()
-                    || seen.insert((info.table.id, info.locate(&[&row])));
-                if is_first && (is_real || !change.reads_others) {
-                    found.push((row, assignments));
-                }
-            }
-        }
-        if sorts_here {
-            found[0].sort_by_cached_key(|(row, _)| templates[0].0.sort_key(row));
-        }
-        Ok(found)
+        self.end_attempt(checked.map(|()| outcome), crate::constraints::is_violation).await
     }
 
     /// Whether a referential action may have changed the table's rows since they were locked.

@@ -23,6 +23,10 @@ pub(crate) fn is_violation(error: &SqlError) -> bool {
     [er::DUP_ENTRY, er::ROW_IS_REFERENCED_2, er::NO_REFERENCED_ROW_2].contains(&error.number)
 }
 
+pub(crate) fn is_failed_check(error: &SqlError) -> bool {
+    [er::CONSTRAINT_FAILED, er::CHECK_CONSTRAINT_VIOLATED].contains(&error.number)
+}
+
 /// Returns error 1452 for a key of `child`.
 pub fn no_parent(key: &shardline_model::details::ForeignKey, child: &Table) -> SqlError {
     let text = format!(

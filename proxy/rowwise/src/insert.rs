@@ -2,9 +2,9 @@
 //! reference to a later row make their order matter.
 
 use crate::{
-    BATCH_ROWS, Host, Outcome, Run, TypedValue, Value,
+    BATCH_ROWS, Host, Outcome, Run, Value,
     batch::{Batch, Write},
-    constraints::is_violation,
+    constraints::{is_failed_check, is_violation},
     row::{Row, TableInfo},
     source_columns::SourceColumns,
     sql::{Expression, columns_read},
@@ -70,28 +70,22 @@ impl<H: Host> Run<'_, H> {
                 ..total
             });
         };
-        let mut rows = self.read_source(query).await?;
-        if rows.is_empty() {
+        let mut pages = self.open_rows(&with_shared_locks(query, mode, None), true).await?;
+        let mut page = self.host.next_rows(&mut pages).await?;
+        if page.is_empty() {
             self.return_row(&info, None).await?;
         }
-        for rows in rows.chunks_mut(if source.is_some() { 1 } else { BATCH_ROWS }) {
-            let bound = source.as_ref().map(|source| source.bind(&mut rows[0]));
-            let mut rows =
-                new_rows(insert, rows.iter_mut().map(|row| row.drain(..)), |value, column| {
-                    value.assigned_to(column).into()
-                })?;
-            self.insert_rows(bound.as_ref().unwrap_or(insert), &info, &mut rows, &mut total)
-                .await?;
+        while !page.is_empty() {
+            for rows in page.chunks_mut(if source.is_some() { 1 } else { BATCH_ROWS }) {
+                let bound = source.as_ref().map(|source| source.bind(&mut rows[0]));
+                let rows = rows.iter_mut().map(|row| row.drain(..));
+                let mut rows = new_rows(insert, rows, |it, column| it.assigned_to(column).into())?;
+                self.insert_rows(bound.as_ref().unwrap_or(insert), &info, &mut rows, &mut total)
+                    .await?;
+            }
+            page = self.host.next_rows(&mut pages).await?;
         }
         Ok(total)
-    }
-
-    /// Reads and locks the rows of an INSERT .. SELECT.
-    pub(crate) async fn read_source(
-        &mut self,
-        query: &[u8],
-    ) -> Result<Vec<Vec<TypedValue>>, H::Failure> {
-        self.query_new_values(&with_shared_locks(query, self.settings.mode, None)).await
     }
 
     /// Inserts at least one row, and adds the response to `total`.
@@ -324,16 +318,14 @@ impl<H: Host> Run<'_, H> {
         }
         sql.extend(self.returning.iter().flat_map(|list| [b" RETURNING ", *list].concat()));
         self.host.savepoint()?;
-        let outcome = self.host.write(&sql).await?;
-        let checked = self.check_new(info, &values.iter().collect::<Vec<_>>(), &[]).await;
-        // The row that violates a constraint may be skipped, or update another row instead.
-        let is_undone = handles_duplicates
-            && checked.as_ref().err().and_then(H::error_of).is_some_and(is_violation);
-        if !is_undone {
-            checked?;
+        let mut written = self.host.write(&sql).await;
+        let mut may_undo = self.skips_failed_checks.then_some(is_failed_check as fn(&_) -> _);
+        if let Ok(outcome) = written {
+            // The row that violates a constraint may be skipped, or update another row instead.
+            may_undo = handles_duplicates.then_some(is_violation);
+            written = self.check_new(info, &Vec::from_iter(&values), &[]).await.map(|()| outcome);
         }
-        self.host.end_savepoint(is_undone).await?;
-        Ok((!is_undone).then_some(outcome))
+        self.end_attempt(written, |error| may_undo.is_some_and(|it| it(error))).await
     }
 
     /// Inserts one row, firing its triggers. Also returns whether it got a generated id.
@@ -495,6 +487,20 @@ impl<H: Host> Run<'_, H> {
         Ok(assigned)
     }
 
+    /// Reads a row that has just been inserted.
+    pub(crate) async fn inserted_row(
+        &mut self,
+        info: &TableInfo,
+        row: &NewRow,
+        outcome: &Outcome,
+    ) -> Result<Row, H::Failure> {
+        let mut known = self.known(info, row);
+        if let Some(id) = info.table.auto_increment.filter(|_| self.generates_id(info, row)) {
+            known[id] = Some(Value::Number(outcome.insert_id.to_string()));
+        }
+        self.stored(info, known, &info.locator).await
+    }
+
     /// Inserts a row and checks its constraints. Also returns the row, unless IGNORE skipped it.
     async fn write_insert(
         &mut self,
@@ -515,13 +521,7 @@ impl<H: Host> Run<'_, H> {
             self.returning.is_some() || info.triggers(false, RowEvent::Insert).next().is_some();
         let new = match self.checked_values(info, row).filter(|_| !is_read) {
             Some(known) => known,
-            None => {
-                let mut known = self.known(info, row);
-                generated
-                    .iter()
-                    .for_each(|id| known[*id] = Some(Value::Number(outcome.insert_id.to_string())));
-                self.stored(info, known, &info.locator).await?
-            }
+            None => self.inserted_row(info, row, &outcome).await?,
         };
         let mut checked = new.clone();
         let is_foreign = |id: &usize| info.parents.iter().any(|it| it.columns.contains(id));

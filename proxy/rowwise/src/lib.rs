@@ -10,7 +10,6 @@
 
 mod assigned_columns;
 mod batch;
-pub mod calls;
 mod cascaded_values;
 mod change;
 mod constraints;
@@ -23,7 +22,6 @@ mod quotients;
 mod row;
 mod source_columns;
 mod sql;
-pub mod trigger;
 mod update;
 mod update_time;
 mod upsert;
@@ -39,7 +37,10 @@ use shardline_model::{
     details::{RowEvent, Trigger},
     id::TableId,
 };
-use shardline_programs::value::{TypedValue, Value};
+use shardline_programs::{
+    trigger::{Argument, TriggerProgram},
+    value::{TypedValue, Value},
+};
 use shardline_router::{
     lexer::SqlMode,
     write_plan::WritePlan,
@@ -49,7 +50,6 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
-use trigger::{Argument, TriggerProgram};
 
 /// Maximum number of rows that one generated statement names.
 const BATCH_ROWS: usize = 1_000;
@@ -72,15 +72,14 @@ pub trait Host {
     /// Runs a query with expressions of the client, whose values may be stored.
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
 
-    /// Runs a query for columns of a table, whose result may be of any size.
+    /// Like [`Self::query_exactly`], for a result that may be of any size.
     async fn open_rows(&mut self, sql: &[u8]) -> Result<Self::Rows, Self::Failure>;
 
-    /// Returns up to `count` rows, and none only at the end.
+    /// Returns some rows, and none only at the end.
     async fn next_rows(
         &mut self,
         rows: &mut Self::Rows,
-        count: usize,
-    ) -> Result<Page, Self::Failure>;
+    ) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
 
     /// Whether the session's SQL mode is strict.
     async fn is_strict(&mut self) -> Result<bool, Self::Failure>;
@@ -170,14 +169,6 @@ pub trait Host {
     fn warn(&mut self, error: &SqlError);
 }
 
-/// Some rows of a query.
-pub struct Page {
-    /// Their values.
-    pub rows: Vec<Vec<Value>>,
-    /// Whether each value stands for no other. If not, [`Host::query`] must read the rows again.
-    pub is_exact: bool,
-}
-
 /// The session settings that matter here.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -206,8 +197,15 @@ pub struct Outcome {
     pub is_skipped: bool,
     /// Whether it warned only about values that it adjusted to their columns.
     pub is_adjusted: bool,
-    /// Its warning about NULL for a `NOT NULL` column.
-    pub null_warning: Option<SqlError>,
+    /// Its warnings.
+    pub warnings: Vec<SqlError>,
+}
+
+impl Outcome {
+    /// Whether IGNORE has skipped a row that violates a CHECK constraint.
+    fn has_failed_check(&self) -> bool {
+        self.warnings.iter().any(constraints::is_failed_check)
+    }
 }
 
 /// One execution of a write.
@@ -244,6 +242,8 @@ struct Run<'r, H> {
     catalog: &'r Catalog,
     settings: Settings,
     ignores: bool,
+    /// Whether a row that violates a CHECK constraint is skipped.
+    skips_failed_checks: bool,
     returning: Option<&'r [u8]>,
     tables: BTreeMap<TableId, Arc<TableInfo>>,
     /// The tables that referential actions have changed.
@@ -265,7 +265,10 @@ impl<'r, H: Host> Run<'r, H> {
         host: &'r mut H,
         Request { plan, statement, catalog, settings, .. }: Request<'r>,
     ) -> Self {
+        // On MariaDB, IGNORE does not apply to them if VALUES has only one row.
+        let is_one_row = matches!(&statement.body, WriteBody::Insert(it) if it.rows.len() == 1);
         Self {
+            skips_failed_checks: statement.ignores && !(is_one_row && settings.mode.is_mariadb()),
             host,
             plan,
             catalog,
@@ -341,8 +344,11 @@ impl<'r, H: Host> Run<'r, H> {
     /// Ends the savepoint of one row. Under IGNORE, a violated constraint skips the row.
     async fn end_row<T>(&mut self, done: Result<T, H::Failure>) -> Result<Option<T>, H::Failure> {
         let error = done.as_ref().err().and_then(H::error_of);
-        let Some(error) = error.filter(|error| self.ignores && constraints::is_violation(error))
-        else {
+        let is_ignored = |error: &&SqlError| {
+            (self.ignores && constraints::is_violation(error))
+                || (self.skips_failed_checks && constraints::is_failed_check(error))
+        };
+        let Some(error) = error.filter(is_ignored) else {
             let done = done?;
             self.host.end_savepoint(false).await?;
             return Ok(Some(done));
@@ -352,6 +358,28 @@ impl<'r, H: Host> Run<'r, H> {
         self.host.warn(&error);
         self.skipped += 1;
         Ok(None)
+    }
+
+    /// Ends the savepoint of a statement for several rows. After an error that `may_undo`, the rows
+    /// are to run one at a time.
+    async fn end_attempt<T>(
+        &mut self,
+        done: Result<T, H::Failure>,
+        may_undo: impl Fn(&SqlError) -> bool,
+    ) -> Result<Option<T>, H::Failure> {
+        let is_undone = done.as_ref().err().and_then(H::error_of).is_some_and(may_undo);
+        let done = if is_undone { None } else { Some(done?) };
+        self.host.end_savepoint(is_undone).await?;
+        Ok(done)
+    }
+
+    /// Runs a query whose result may be of any size. With `is_stored`, strict mode applies to it.
+    async fn open_rows(&mut self, sql: &[u8], is_stored: bool) -> Result<H::Rows, H::Failure> {
+        let rows = self.host.open_rows(sql).await?;
+        if is_stored && !self.ignores {
+            self.host.check_strict_mode().await?;
+        }
+        Ok(rows)
     }
 
     /// Adds the RETURNING values of a row, or with `None` only their column definitions.

@@ -7,7 +7,6 @@ use crate::{
     BATCH_ROWS, Host, Request, Run, Value,
     change::{column_prefix, split_limit},
     row::TableInfo,
-    sql::substitute,
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -17,6 +16,7 @@ use shardline_model::{
     replay,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_programs::tokens::substitute;
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     write_plan::generated_values::{

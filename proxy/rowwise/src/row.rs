@@ -1,8 +1,6 @@
 //! Reading and identifying the rows of a table.
 
-use crate::{
-    BATCH_ROWS, Host, Run, Settings, TypedValue, Value, sql::columns_read, trigger::TriggerProgram,
-};
+use crate::{BATCH_ROWS, Host, Run, Settings, TypedValue, Value, sql::columns_read};
 use shardline_codec::ColumnCodec;
 use shardline_error::SqlError;
 use shardline_model::{
@@ -10,6 +8,7 @@ use shardline_model::{
     details::{ForeignKey, RowEvent, Trigger},
     sql::{FLOAT_NEGATIVE_ZERO, quote_identifier, quote_qualified},
 };
+use shardline_programs::trigger::TriggerProgram;
 use shardline_router::{
     lexer::SqlMode,
     plan::ExactMatch,
@@ -171,15 +170,6 @@ impl TableInfo {
     /// Returns the trigger at this position of the table's.
     pub(crate) fn trigger_at(&self, position: usize) -> (&Trigger, &TriggerProgram) {
         (&self.table.triggers()[position], &self.programs[position])
-    }
-
-    /// Whether the text of its locator's values identifies a row.
-    pub(crate) fn has_plain_locator(&self) -> bool {
-        let is_plain = |at: &usize| {
-            !["timestamp", "enum", "set", "float", "json"]
-                .contains(&self.table.columns[*at].type_name())
-        };
-        self.has_primary_key() && self.locator.iter().all(is_plain)
     }
 
     /// How many rows one [condition](Self::locate) may name.
@@ -474,7 +464,7 @@ impl<H: Host> Run<'_, H> {
         column: &Column,
         is_lenient: bool,
     ) -> Result<Value, H::Failure> {
-        match value.stored_in(column) {
+        match value.stored_in(column).filter(|it| !it.may_exceed_charset(column)) {
             Some(stored) => Ok(stored),
             None if value == Value::Null => Ok(Value::implicit_default(column)),
             // MySQL may not read a document that it has printed as the same one.

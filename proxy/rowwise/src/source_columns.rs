@@ -1,12 +1,12 @@
 //! The columns of an INSERT ... SELECT's source that its ON DUPLICATE KEY UPDATE reads. They are
 //! selected with each row, and replaced by that row's values.
 
-use crate::{
-    TypedValue,
-    sql::{parenthesized, substitute},
-};
+use crate::TypedValue;
 use shardline_model::catalog::{Catalog, Column};
-use shardline_programs::value::DataType;
+use shardline_programs::{
+    tokens::{column_names, follows_value, parenthesized, substitute},
+    value::DataType,
+};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::{Insert, Sql},
@@ -101,30 +101,10 @@ fn end_of_list(tokens: &Tokens<'_>) -> Option<usize> {
     let opens = |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen);
     let mut at = (0..tokens.len()).find(|at| !opens(*at))?;
     while !tokens.is_keyword(at, "FROM") {
-        if at >= tokens.len()
-            || ["DISTINCT", "DISTINCTROW"].iter().any(|it| tokens.is_keyword(at, it))
-        {
+        if at >= tokens.len() || tokens.is_any_keyword(at, &["DISTINCT", "DISTINCTROW"]) {
             return None;
         }
         at += if opens(at) { parenthesized(tokens, at) } else { 1 };
     }
     Some(at)
-}
-
-pub(crate) fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
-    use TokenKind::{Decimal, Integer, RightParen, String};
-    matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
-}
-
-pub(crate) fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for (at, name) in (1..tokens.len()).filter_map(|at| Some((at, tokens.identifier(at)?))) {
-        let ends_item =
-            tokens.kind(at + 1) == Some(TokenKind::Comma) || tokens.is_keyword(at + 1, "FROM");
-        let is_alias = tokens.is_keyword(at - 1, "AS") || (ends_item && follows_value(tokens, at));
-        names.extend((is_alias && !tokens.is_keyword(at, "END")).then(|| name.to_lowercase()));
-        let tables = catalog.databases.keys().filter_map(|database| catalog.table(database, &name));
-        names.extend(tables.flat_map(|table| &table.columns).map(|it| it.name.to_lowercase()));
-    }
-    names
 }

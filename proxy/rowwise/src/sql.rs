@@ -2,9 +2,12 @@
 
 use crate::Value;
 use shardline_model::catalog::{Column, Table};
-use shardline_programs::value::DataType;
+use shardline_programs::{
+    tokens::{parenthesized, substitute},
+    value::DataType,
+};
 use shardline_router::{
-    lexer::{Lexer, SqlMode, TokenKind, Tokens},
+    lexer::{SqlMode, TokenKind, Tokens},
     write_statement::Sql,
 };
 use std::collections::BTreeSet;
@@ -37,32 +40,6 @@ impl From<Value> for Expression {
     fn from(value: Value) -> Self {
         Self { sql: value.sql().into_bytes(), value: Some(value) }
     }
-}
-
-/// Replaces token sequences. `replace` returns the number of tokens at an index, and their new text.
-pub(crate) fn substitute(
-    sql: &[u8],
-    mode: SqlMode,
-    mut replace: impl FnMut(&Tokens<'_>, usize) -> Option<(usize, Option<Sql>)>,
-) -> Sql {
-    let Ok(tokens) = Lexer::tokenize(sql, mode) else { return sql.to_vec() };
-    let (mut text, mut copied, mut at) = (Vec::new(), 0, 0);
-    while at < tokens.len() {
-        let (count, new) = replace(&tokens, at).unwrap_or((1, None));
-        if let (Some(new), Some(first), Some(last)) =
-            (new, tokens.get(at), tokens.get(at + count - 1))
-        {
-            text.extend_from_slice(&sql[copied..first.span.range().start]);
-            if new.first().is_some_and(u8::is_ascii_whitespace) {
-                shardline_router::lexer::push_space(&mut text);
-            }
-            text.extend(new);
-            copied = last.span.range().end;
-        }
-        at += count;
-    }
-    text.extend_from_slice(&sql[copied..]);
-    text
 }
 
 /// The reserved words that an operand can follow.
@@ -116,7 +93,7 @@ pub(crate) fn with_columns(
             return Some((parenthesized(tokens, at), None));
         }
         // The argument of DEFAULT() and VALUES() is no value.
-        if ["DEFAULT", "VALUES", "VALUE"].iter().any(|it| tokens.is_keyword(at, it))
+        if tokens.is_any_keyword(at, &["DEFAULT", "VALUES", "VALUE"])
             && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
         {
             return Some((1 + parenthesized(tokens, at + 1), None));
@@ -155,7 +132,7 @@ pub(crate) fn with_new_row(
     mut value: impl FnMut(usize) -> Sql,
 ) -> Sql {
     substitute(sql, mode, |tokens, at| {
-        let is_call = ["VALUES", "VALUE"].iter().any(|word| tokens.is_keyword(at, word));
+        let is_call = tokens.is_any_keyword(at, &["VALUES", "VALUE"]);
         let (count, name) = match tokens.kind(at + 1)? {
             TokenKind::LeftParen if is_call => {
                 let count = 1 + parenthesized(tokens, at + 1);
@@ -185,18 +162,4 @@ pub(crate) fn with_default_calls(
         let count = 1 + parenthesized(tokens, at + 1);
         Some((count, replace(table.column_index(&tokens.identifier(at + count - 2)?)?)))
     })
-}
-
-/// Returns the number of tokens from an opening parenthesis to its closing one.
-pub(crate) fn parenthesized(tokens: &Tokens<'_>, open: usize) -> usize {
-    let mut depth = 0_usize;
-    let close = (open..tokens.len()).find(|at| {
-        match tokens.kind(*at) {
-            Some(TokenKind::LeftParen) => depth += 1,
-            Some(TokenKind::RightParen) => depth -= 1,
-            _ => {}
-        }
-        depth == 0
-    });
-    close.map_or(tokens.len(), |close| close + 1) - open
 }

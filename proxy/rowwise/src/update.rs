@@ -76,6 +76,7 @@ impl<H: Host> Run<'_, H> {
         self.updating = vec![Some(info.table.id)];
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
         let (outcome, mut new) = match self.end_row(done).await? {
+            Some((outcome, _)) if outcome.has_failed_check() => return Ok(outcome),
             done if fires_if_skipped && done.as_ref().is_none_or(|it| may_be_skipped(&it.0)) => {
                 self.convert(info, &mut wanted, &used).await?;
                 (done.map(|it| it.0).unwrap_or_default(), wanted)
@@ -130,7 +131,7 @@ impl<H: Host> Run<'_, H> {
             }
         }
         let outcome = written?;
-        if outcome.counts.is_some_and(|(matched, _)| matched == 0) {
+        if outcome.counts.is_some_and(|(matched, _)| matched == 0) && !outcome.has_failed_check() {
             return Err(info.row_not_found().into());
         }
         if outcome.counts.is_some_and(|(_, changed)| changed == 0) {

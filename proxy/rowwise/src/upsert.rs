@@ -2,6 +2,7 @@
 
 use crate::{
     Host, Outcome, Run, Value,
+    constraints::is_failed_check,
     insert::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
@@ -9,6 +10,7 @@ use crate::{
 use shardline_model::{details::RowEvent, er};
 use shardline_router::{
     lexer::SqlMode,
+    shared_locks::with_shared_locks,
     write_plan::positions,
     write_statement::{Insert, Sql},
 };
@@ -122,7 +124,11 @@ impl<H: Host> Run<'_, H> {
 
         let mut rows = match &insert.query {
             Some(query) => {
-                let rows = self.read_source(query).await?.into_iter().map(Vec::into_iter);
+                let rows = self
+                    .query_new_values(&with_shared_locks(query, mode, None))
+                    .await?
+                    .into_iter()
+                    .map(Vec::into_iter);
                 new_rows(insert, rows, |value, column| value.assigned_to(column).into())?
             }
             None => {
@@ -148,24 +154,28 @@ impl<H: Host> Run<'_, H> {
         info: &TableInfo,
         row: &NewRow,
     ) -> Result<bool, H::Failure> {
-        // The row may belong on another shard than its duplicate, and so be written.
-        if !self.host.can_roll_back(&info.table).await {
-            return Ok(true);
-        }
         let mut row = row.clone();
         self.omit_server_ids(info, std::slice::from_mut(&mut row));
         self.host.savepoint()?;
-        let tried = self.host.write(&insert_sql(info, false, false, &[row])).await;
+        let tried =
+            self.host.write(&insert_sql(info, false, false, std::slice::from_ref(&row))).await;
         let error = match tried {
-            Ok(_) => None,
+            // The row belongs on another shard than its duplicate.
+            Ok(_) if self.host.can_roll_back(&info.table).await => None,
+            Ok(outcome) => {
+                let written = self.inserted_row(info, &row, &outcome).await?;
+                self.delete_locked(info, &[&written]).await?;
+                None
+            }
             Err(failure) => Some(H::error_of(&failure).cloned().ok_or(failure)?),
         };
         self.host.end_savepoint(true).await?;
 
         let Some(error) = error.filter(|it| it.number != er::DUP_ENTRY) else { return Ok(true) };
-        if self.ignores
-            && [er::CONSTRAINT_FAILED, er::CHECK_CONSTRAINT_VIOLATED].contains(&error.number)
-        {
+        if is_failed_check(&error) {
+            if !self.skips_failed_checks {
+                return Err(error.into());
+            }
             self.host.warn(&error);
             return Ok(false);
         }
@@ -221,10 +231,12 @@ impl<H: Host> Run<'_, H> {
         }
         let done = self.update(info, (None, false), old, assignments).await?;
         // Unlike an UPDATE, an INSERT of one row rejects NULL in every mode.
-        if let Some(error) =
-            done.null_warning.clone().filter(|_| insert.rows.len() == 1 && !self.ignores)
-        {
-            return Err(error.into());
+        let null = done.warnings.iter().find(|it| it.number == er::BAD_NULL_ERROR);
+        if let Some(error) = null.filter(|_| insert.rows.len() == 1 && !self.ignores) {
+            return Err(error.clone().into());
+        }
+        if done.has_failed_check() {
+            return Ok(Outcome { counts: Some((1, 0)), ..Outcome::default() });
         }
 
         self.return_row(info, Some(old)).await?;

@@ -1,8 +1,8 @@
 //! Allocates AUTO_INCREMENT values from per-table blocks reserved from the cluster's sequences. The
 //! values of one call are consecutive, as drivers expect within a statement.
 
-use shardline_ddl::memo::announce;
 use shardline_error::SqlError;
+use shardline_meta_client::memo::announce;
 use shardline_meta_client::{MetaClient, ReserveError};
 use shardline_model::id::{Epoch, TableId};
 use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};

@@ -1,8 +1,6 @@
 //! State shared by all sessions of a proxy.
 
-use super::{
-    auto_increment::Sequences, holds::Holds, programs::ProcedureCache, self_checks::SelfChecks,
-};
+use super::{auto_increment::Sequences, holds::Holds, self_checks::SelfChecks};
 use crate::{config::ProxyConfig, telemetry::metrics::Metrics};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use shardline_backend::PoolSet;
@@ -56,8 +54,8 @@ pub(crate) struct Shared {
     pub(crate) audit: Arc<shardline_audit::SqlAudit>,
     /// Failed logins and open sessions by account.
     pub(crate) logins: shardline_accounts::login::LoginCounts,
-    /// The cache of compiled stored procedures.
-    pub(crate) programs: ProcedureCache,
+    /// The compiled stored programs.
+    pub(crate) programs: Arc<shardline_programs::cache::ProgramCache>,
     /// Cached answers of the servers.
     pub(crate) memos: super::memos::Memos,
     /// The self-check ratio and results.

@@ -1,13 +1,9 @@
-//! Short-lived caches of what statements would otherwise ask the servers each time: routine
-//! definitions, table properties that the catalog lacks, and row estimates.
+//! Short-lived caches of what statements would otherwise ask the servers each time: table
+//! properties that the catalog lacks, and row estimates.
 
-use bytes::Bytes;
-use shardline_ddl::memo::Memo;
+use shardline_meta_client::memo::Memo;
 use shardline_router::{definer::Clauses, function_names::CallName, plan::TableName};
 use std::sync::Arc;
-
-/// A row of SHOW CREATE PROCEDURE or SHOW CREATE FUNCTION.
-pub(crate) type DefinitionRow = Vec<Option<Bytes>>;
 
 /// A view as an import's source has it.
 #[derive(Clone)]
@@ -21,18 +17,10 @@ pub(crate) struct SourceView {
 /// All caches of a proxy.
 #[derive(Default)]
 pub(crate) struct Memos {
-    pub(crate) procedures: Memo<TableName, DefinitionRow>,
-    pub(crate) functions: Memo<TableName, DefinitionRow>,
-    /// For a time zone and a year, the days since the epoch on which an hour repeats.
-    pub(crate) repeating_days: Memo<(String, i16), Vec<i64>>,
-    /// The procedures with loops that have recently finished quickly.
-    pub(crate) short_loops: Memo<TableName, ()>,
     /// Whether a table has a unique key on a column prefix.
     pub(crate) prefix_keys: Memo<TableName, bool>,
     /// The databases and digests of the row-by-row writes that a server has accepted.
     pub(crate) valid_writes: Memo<(Option<String>, Vec<u8>), ()>,
-    /// The CHECK constraints on a table's columns.
-    pub(crate) column_checks: Memo<shardline_model::id::TableId, Vec<String>>,
     /// The positions of a table's columns with `ON UPDATE CURRENT_TIMESTAMP`.
     pub(crate) auto_updated: Memo<shardline_model::id::TableId, Vec<usize>>,
     /// The exact defaults and members of a table's columns.

@@ -29,7 +29,7 @@ impl Executor {
     ) -> Result<OkPacket, Failure> {
         let mut connection = self.connection(shard).await?;
         let done = async {
-            connection.apply(&self.state).await?;
+            connection.apply(self.state()).await?;
             Ok::<_, BackendFailure>(connection.query_ok(sql).await?)
         };
         match done.await {
@@ -57,12 +57,12 @@ impl Executor {
         shard: ShardId,
         sql: &str,
     ) -> Result<TextResult, Failure> {
-        let lifted = self.lift_limits();
-        let own = self.state.names().clone();
-        self.state.set_names(own.in_utf8());
+        let lifted = self.variables.lift_limits();
+        let own = self.state().names().clone();
+        self.state_mut().set_names(own.in_utf8());
         let asked = self.query_shard_bytes(shard, sql.as_bytes()).await;
-        self.state.set_names(own);
-        self.restore_limits(lifted);
+        self.state_mut().set_names(own);
+        self.variables.restore_limits(lifted);
         asked
     }
 
@@ -73,7 +73,7 @@ impl Executor {
         sql: &[u8],
     ) -> Result<TextResult, Failure> {
         let mut connection = self.connection(shard).await?;
-        let asked = connection.query_under(&self.state, sql, TextLimits::default()).await;
+        let asked = connection.query_under(self.state(), sql, TextLimits::default()).await;
         self.put_back(connection, asked.map_err(BackendFailure::from)).await
     }
 
@@ -124,7 +124,7 @@ impl Executor {
     async fn release_after_query(&mut self, mut connection: PooledConnection) {
         let shard = connection.shard();
         // The status flags are stale after an error, which a pinned connection must survive.
-        if (connection.in_transaction() || self.temporary.is_at(shard))
+        if (connection.in_transaction() || self.temporary().is_at(shard))
             && !self.transaction.autocommit()
             && !self.transaction.is_branch(shard)
             && !connection.is_broken()

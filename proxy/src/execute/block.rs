@@ -126,7 +126,10 @@ impl Executor {
             self.transaction.begin(false, false);
         }
         self.leave(connection, access, false).await?;
-        let noted = block.notes.iter().try_for_each(|note| self.written.note(block.shard, note));
+        let noted = block
+            .notes
+            .iter()
+            .try_for_each(|note| self.connections.written_mut().note(block.shard, note));
         if noted.is_err() {
             // Rows that are missing from the write set must not be committed.
             let finish = self.transaction.finish(Verb::Rollback, Chain::No);

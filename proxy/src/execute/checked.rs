@@ -87,7 +87,7 @@ impl Executor {
         let check = &note.check(run.shard);
         self.step(|it| format!("run the statement on {}, and commit", it.shard_name(run.shard)));
         let since = Instant::now();
-        let sources = std::mem::take(&mut self.written.unlocked);
+        let sources = std::mem::take(&mut self.connections.written_mut().unlocked);
         loop {
             let mut connection = self.connection(run.shard).await?;
             if !self.transaction.has_characteristics()
@@ -156,9 +156,9 @@ impl Executor {
             }
             if run.traits.assigns_variables {
                 // The next attempt must start with the old values.
-                let state = self.unsure_of_variables(self.state.clone(), run.outgoing.sql());
+                let state = self.unsure_of_variables(self.state().clone(), run.outgoing.sql());
                 connection.note_applied(
-                    self.unsure_of_variables(state, self.function_variables.as_bytes()),
+                    self.unsure_of_variables(state, self.running.function_variables.as_bytes()),
                 );
             }
             drop(connection);
@@ -192,7 +192,7 @@ impl Executor {
             let text = run.outgoing.text();
             let mut entry = self.queue_entry(connection, Access::WRITE, text).await?;
             let serializable =
-                self.state.is_serializable() || self.transaction.next_is_serializable();
+                self.state().is_serializable() || self.transaction.next_is_serializable();
             if !run.traits.opens_no_snapshot && !serializable {
                 self.queue_before(connection, &mut entry, READ_COMMITTED);
             }

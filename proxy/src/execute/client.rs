@@ -10,8 +10,10 @@ use shardline_registry::KillSwitch;
 use shardline_txn_driver::ticket::{Ticket, Unconfirmed};
 use shardline_wire::{
     capability::Capabilities,
-    connection::{Connection, ConnectionError, Overflow},
+    connection::{Connection, ConnectionError, HeldOutput, Overflow},
     response::{ErrPacket, OkPacket},
+    session_track::SessionChange,
+    stream::Stream,
 };
 use std::{
     future::poll_fn,
@@ -29,21 +31,23 @@ const RESTART_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct Client {
     /// The client's connection.
-    pub(crate) connection: Connection,
+    connection: Connection,
     /// Capabilities negotiated in the handshake.
-    pub(crate) capabilities: Capabilities,
-    pub(crate) restart: Restart,
+    capabilities: Capabilities,
+    restart: Restart,
     /// What must be confirmed before the running statement's response is sent.
-    pub(crate) ticket: Option<Ticket>,
+    pub(super) ticket: Option<Ticket>,
     /// The same, if that response [`is_rejection`].
-    pub(crate) on_rejection: Option<Box<Ticket>>,
+    on_rejection: Option<Box<Ticket>>,
     /// Why that response is being discarded.
     discarding: Option<Unconfirmed>,
+    /// Changes of session state that the next OK packet reports.
+    tracked: Vec<SessionChange>,
 }
 
 /// Whether the running statement can be stopped and run again without the client noticing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Restart {
+enum Restart {
     #[default]
     Impossible,
     /// It has sent nothing. This many bytes were queued when it began.
@@ -61,7 +65,47 @@ impl Client {
             ticket: None,
             on_rejection: None,
             discarding: None,
+            tracked: Vec::new(),
         }
+    }
+
+    pub(crate) fn connection(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+
+    pub(crate) fn stream(&self) -> &Stream {
+        self.connection.stream()
+    }
+
+    pub(crate) fn capabilities(&self) -> Capabilities {
+        self.capabilities
+    }
+
+    /// The changes of session state that the next OK packet reports.
+    pub(crate) fn tracked(&mut self) -> &mut Vec<SessionChange> {
+        &mut self.tracked
+    }
+
+    /// Sets what must be confirmed before a response that [`is_rejection`] is sent.
+    pub(crate) fn confirm_rejection(&mut self, ticket: Option<Box<Ticket>>) {
+        self.on_rejection = ticket;
+    }
+
+    /// Says whether the statement that begins may be stopped and run again.
+    pub(crate) fn allow_restart(&mut self, is_allowed: bool) {
+        let unsent = self.connection.unsent();
+        self.restart = if is_allowed { Restart::Possible { unsent } } else { Restart::Impossible };
+    }
+
+    /// Ends a statement. Returns whether it was being stopped for a restart.
+    pub(crate) fn end_restart(&mut self) -> bool {
+        std::mem::take(&mut self.restart) == Restart::Begun
+    }
+
+    /// Queues the output that was held.
+    pub(crate) fn queue_held(&mut self, held: &HeldOutput) {
+        self.connection.queue_raw(&held.packets);
+        self.connection.set_sequence(held.sequence);
     }
 
     /// Like [`Self::confirm`] if that succeeds without waiting, and otherwise returns false.

@@ -51,7 +51,9 @@ impl Executor {
             let answered = self.compute_on(&mut scratch, plan, run).await;
             match &answered {
                 // The node held only copies and the plan is still valid: retry on another server.
-                Err(Failure::Sql(error)) if again && scratch.is_lost() && self.in_use.is_some() => {
+                Err(Failure::Sql(error))
+                    if again && scratch.is_lost() && self.running.catalog.is_some() =>
+                {
                     tracing::warn!(%error, "lost the compute node; retrying on another server");
                     shards.retain(|shard| *shard != scratch.shard());
                     scratch.give_up();
@@ -73,19 +75,19 @@ impl Executor {
         plan: &Compute,
         run: SingleRun<'_>,
     ) -> Result<(), Failure> {
-        let had_locks = self.named_locks.is_any();
+        let had_locks = self.connections.has_named_locks();
         let connection = self.connection_of_locks(home).await?;
         let mut scratch = ComputeConnection::new(connection, &self.shared, None);
-        let mut answered = scratch.prepare_to_fill(plan, &self.state);
+        let mut answered = scratch.prepare_to_fill(plan, self.state());
         if answered.is_ok() {
             answered = self.compute_on(&mut scratch, plan, run).await;
         }
         if matches!(answered, Ok(()) | Err(Failure::Forwarded)) {
-            self.named_locks.keep_unknown(scratch.into_connection().await);
+            self.connections.keep_named_locks(scratch.into_connection().await);
         } else {
             scratch.give_up();
             if had_locks {
-                self.named_locks.keep_unknown(None);
+                self.connections.keep_named_locks(None);
             }
         }
         answered
@@ -106,7 +108,7 @@ impl Executor {
         // Replacing a stored function waits for the catalog snapshots that are in use.
         if !self.transaction.is_transactional() && plan.calls.is_empty() {
             // All rows are fetched, so a later cutover cannot affect the result.
-            self.in_use = None;
+            self.running.release_catalog();
         }
         let forwarded = self.forward_from(scratch, &run, is_numbered).await?;
         self.finish_compute_response(scratch, &run, forwarded).await
@@ -144,7 +146,7 @@ impl Executor {
             let first = self.registration.id as usize % shards.len();
             shards.rotate_left(first);
         }
-        let catalog = self.in_use.clone().unwrap_or_else(|| self.catalog());
+        let catalog = self.running.catalog.clone().unwrap_or_else(|| self.catalog());
         shards.retain(|shard| {
             !catalog.is_joining(*shard) && (!plan.stays_home || plan.home == Some(*shard))
         });
@@ -157,7 +159,7 @@ impl Executor {
             match self.checkout(shard, ConnRequest { class, ..wanted }).await {
                 Ok(connection) => {
                     let mut scratch = ComputeConnection::new(connection, &self.shared, planned);
-                    scratch.prepare_to_fill(plan, &self.state)?;
+                    scratch.prepare_to_fill(plan, self.state())?;
                     return Ok(scratch);
                 }
                 Err(Failure::Sql(error)) if error.is_unreachable_shard() => unreachable = error,
@@ -192,7 +194,7 @@ impl Executor {
         // A failure may already have ended the transaction.
         if self.transaction.is_transactional() {
             let finish = self.transaction.finish(Verb::Rollback, Chain::No);
-            if !plan.statement.traits.locks && !self.temporary.is_any() {
+            if !plan.statement.traits.locks && !self.temporary().is_any() {
                 self.finish_in_background(&finish);
                 return filled;
             }

@@ -110,7 +110,7 @@ impl Executor {
     pub(crate) fn isolation(&self) -> Isolation {
         match self.transaction.isolation().or(self.transaction.next_isolation()) {
             Some(chosen) => Isolation::of(chosen),
-            None => match self.state.isolation() {
+            None => match self.state().isolation() {
                 Some(chosen) => Isolation::of(&chosen),
                 None if self.settings.overrides_defaults() => Isolation::RepeatableRead,
                 None => self.shared.distributed.server_defaults.isolation(),
@@ -172,9 +172,9 @@ impl Executor {
     /// Whether the branches, if there are any, have nothing that a rollback would lose.
     fn can_begin_own_branches(&self) -> bool {
         !self.transaction.is_transactional()
-            || (self.written.databases().is_empty()
+            || (self.connections.written().databases().is_empty()
                 && self.transaction.writers().is_empty()
-                && !self.temporary.is_any())
+                && !self.temporary().is_any())
     }
 
     /// Prepares a statement if that needs no waiting, and returns whether it did.
@@ -182,7 +182,7 @@ impl Executor {
         self.pin_isolation();
         let method = self.method(read);
         if read.may_open_snapshot && method != Method::TxnSnapshot {
-            self.snapshot_opener = read.digest;
+            self.running.snapshot_opener = read.digest;
         }
         let distributed = &self.shared.distributed;
         let watch = || distributed.announcements().watch(read.shards());
@@ -345,7 +345,7 @@ impl Executor {
                 Err(SqlError::read_in_doubt(&self.shard_name(shard)).into())
             }
             (Some(Unconfirmed::Invalid), _) => {
-                self.must_reread = read.is_repeatable && read.attempt < REREADS_MAX;
+                self.running.must_reread = read.is_repeatable && read.attempt < REREADS_MAX;
                 Err(SqlError::snapshots_torn(read.attempt + 1).into())
             }
         }
@@ -360,7 +360,7 @@ impl Executor {
             return self.release_branches();
         }
         let finish = self.transaction.finish(Verb::Rollback, Chain::No);
-        if read.kind == ReadKind::Consistent && !self.temporary.is_any() {
+        if read.kind == ReadKind::Consistent && !self.temporary().is_any() {
             return self.finish_in_background(&finish);
         }
         // A failure closes the connection, which rolls back too.

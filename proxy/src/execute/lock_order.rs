@@ -21,22 +21,22 @@ pub(crate) enum NoWait {
 
 impl Executor {
     pub(super) fn allow_no_wait(&mut self, is_allowed: bool) {
-        let is_allowed = is_allowed && self.mode.is_mariadb();
-        self.no_wait = if is_allowed { NoWait::Allowed } else { NoWait::Forbidden };
+        let is_allowed = is_allowed && self.mode().is_mariadb();
+        self.running.no_wait = if is_allowed { NoWait::Allowed } else { NoWait::Forbidden };
     }
 
     /// Starts a step, and returns whether it locks without waiting. `needs_order` says whether it
     /// locks existing rows on several shards.
     pub(super) fn begin_locking(&mut self, needs_order: bool) -> bool {
-        if self.no_wait != NoWait::Forbidden {
-            self.no_wait = if needs_order { NoWait::Used } else { NoWait::Allowed };
+        if self.running.no_wait != NoWait::Forbidden {
+            self.running.no_wait = if needs_order { NoWait::Used } else { NoWait::Allowed };
         }
-        self.no_wait == NoWait::Used
+        self.running.no_wait == NoWait::Used
     }
 
     /// Ends the attempts. If one has met a locked row, rolls back and returns true.
     pub(super) async fn restart_in_order<T>(&mut self, outcome: &Result<T, Failure>) -> bool {
-        let is_locked = std::mem::take(&mut self.no_wait) == NoWait::Used
+        let is_locked = std::mem::take(&mut self.running.no_wait) == NoWait::Used
             && matches!(outcome, Err(Failure::Sql(error)) if error.number == er::LOCK_WAIT_TIMEOUT);
         let restarts = is_locked && self.restart_statement().await;
         if restarts {

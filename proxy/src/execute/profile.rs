@@ -63,8 +63,9 @@ impl Profile {
 impl Executor {
     /// Starts a step, if the statement is being profiled.
     pub(crate) fn step(&mut self, describe: impl FnOnce(&Self) -> String) {
-        let is_listed = self.profile.as_ref().is_some_and(|it| it.steps.len() < STEPS_MAX);
-        if let (Some(step), Some(profile)) = (is_listed.then(|| describe(self)), &mut self.profile)
+        let is_listed = self.running.profile.as_ref().is_some_and(|it| it.steps.len() < STEPS_MAX);
+        if let (Some(step), Some(profile)) =
+            (is_listed.then(|| describe(self)), &mut self.running.profile)
         {
             profile.steps.push((step, profile.totals()));
         }
@@ -72,7 +73,7 @@ impl Executor {
 
     /// Counts rows that a server returned or changed.
     pub(super) fn count_rows(&mut self, rows: u64) {
-        if let Some(profile) = &mut self.profile {
+        if let Some(profile) = &mut self.running.profile {
             profile.rows += rows;
         }
     }

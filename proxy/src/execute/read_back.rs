@@ -55,7 +55,7 @@ impl Executor {
         connection: &mut BackendConnection,
     ) -> Result<(), BackendError> {
         if let Some(found) = number(connection, b"SELECT FOUND_ROWS() LIMIT 1").await? {
-            self.values.found_rows = found;
+            self.values_mut().found_rows = found;
         }
         Ok(())
     }
@@ -68,21 +68,21 @@ impl Executor {
     ) -> Result<(), BackendError> {
         let has = |word: &[u8]| contains_ignoring_case(sql, word);
         // With no rows, LAST_INSERT_ID(expr) was not called. DO reports it in its OK packet.
-        let has_rows = self.values.found_rows > 0;
+        let has_rows = self.values().found_rows > 0;
         if has(COUNTS_FOUND_ROWS) {
             self.read_found_rows(connection).await?;
         }
         if has(INSERT_ID_VARIABLE.as_bytes()) {
             let taken = format!("SELECT {INSERT_ID_VARIABLE}|0 LIMIT 1");
             if let Some(id) = number(connection, taken.as_bytes()).await? {
-                self.values.last_insert_id = id;
+                self.values_mut().last_insert_id = id;
                 connection.query_ok(format!("SET {INSERT_ID_VARIABLE} = NULL").as_bytes()).await?;
             }
         } else if has(SETS_INSERT_ID)
             && has_rows
             && let Some(id) = read_insert_id(connection).await?
         {
-            self.values.last_insert_id = id;
+            self.values_mut().last_insert_id = id;
         }
         Ok(())
     }
@@ -264,8 +264,7 @@ impl ServerPart {
                     "add AND CHAIN or RELEASE to COMMIT and ROLLBACK",
                 ));
             }
-            let literal = system_variable_literal(column, value.as_deref());
-            let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
+            let literal = system_variable_literal(column, value.as_deref())?;
             state.set_variable(name, literal).map_err(state_error)?;
         }
         for (index, name) in self.user_variables.iter().enumerate() {
@@ -273,8 +272,7 @@ impl ServerPart {
             let (column, value) = result.columns.get(at).zip(row.get(at)).ok_or_else(unreadable)?;
             let collation = row.get(at + 1).cloned().flatten();
             let collation = collation.as_deref().and_then(|name| std::str::from_utf8(name).ok());
-            let literal = user_variable_literal(column, value.as_deref(), collation);
-            let literal = literal.map_err(|error| SqlError::internal(error.to_string()))?;
+            let literal = user_variable_literal(column, value.as_deref(), collation)?;
             state.set_user_variable(name, literal).map_err(state_error)?;
         }
         Ok(mode)
@@ -300,8 +298,7 @@ async fn stored_string(
     collation: &[u8],
 ) -> Result<Option<SqlLiteral>, BackendFailure> {
     let collation = String::from_utf8_lossy(collation);
-    let converted = SqlLiteral::text(text, Some(&collation));
-    let converted = converted.map_err(|error| SqlError::internal(error.to_string()))?;
+    let converted = SqlLiteral::text(text, Some(&collation)).map_err(SqlError::from)?;
     let stored = format!("CAST(@{} AS BINARY)", quote_identifier(name));
     // MySQL prints a lone surrogate, but rejects it in a literal.
     let converted = if str::from_utf8(text).is_ok() { converted.as_str() } else { "NULL" };
@@ -400,7 +397,7 @@ pub(crate) fn user_variables_of(sql: &[u8], mode: SqlMode) -> Vec<String> {
 impl Executor {
     /// Returns a connection's state after a failed statement that may have assigned variables.
     pub(crate) fn unsure_of_variables(&self, state: SessionState, sql: &[u8]) -> SessionState {
-        ServerPart { user_variables: user_variables_of(sql, self.mode), ..ServerPart::default() }
+        ServerPart { user_variables: user_variables_of(sql, self.mode()), ..ServerPart::default() }
             .unsure(&state)
     }
 
@@ -454,7 +451,7 @@ impl Executor {
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), BackendFailure> {
-        let of_functions = std::mem::take(&mut self.function_variables);
+        let of_functions = std::mem::take(&mut self.running.function_variables);
         let triggers = self.triggers_on(connection);
         if triggers.as_ref().is_some_and(|it| it.changes_settings) {
             // No other session may get it.
@@ -467,13 +464,16 @@ impl Executor {
         let of_triggers = triggers.as_ref().map_or("", |it| &it.user_variables);
         let texts = [sql, of_functions.as_bytes(), of_triggers.as_bytes()];
         let server = ServerPart {
-            variables: self.state.volatile_variables().to_vec(),
-            user_variables: texts.iter().flat_map(|it| user_variables_of(it, self.mode)).collect(),
+            variables: self.state().volatile_variables().to_vec(),
+            user_variables: texts
+                .iter()
+                .flat_map(|it| user_variables_of(it, self.mode()))
+                .collect(),
             ..ServerPart::default()
         };
         if !server.user_variables.is_empty() || !server.variables.is_empty() {
-            (self.state, _) = server.read_back(connection, self.state.clone()).await?;
-            connection.note_applied(self.state.clone());
+            (*self.state_mut(), _) = server.read_back(connection, self.state().clone()).await?;
+            connection.note_applied(self.state().clone());
         }
         Ok(())
     }

@@ -91,7 +91,7 @@ impl ActiveRelay {
         kill: &KillSwitch,
         cx: &mut Context<'_>,
     ) -> Poll<FastPathResult> {
-        if client.connection.unsent() > 0 {
+        if client.connection().unsent() > 0 {
             return Poll::Ready(FastPathResult::Stuck);
         }
         loop {
@@ -105,7 +105,7 @@ impl ActiveRelay {
                     return Poll::Ready(FastPathResult::Stuck);
                 }
                 let packets = &backend.buffered()[..self.due];
-                match client.connection.poll_write(cx, packets) {
+                match client.connection().poll_write(cx, packets) {
                     Poll::Ready(Ok(count)) => self.forwarded(count, backend, client),
                     Poll::Ready(Err(error)) => {
                         let lost = RelayFailure::Client(ClientLost::Connection(error));
@@ -204,7 +204,7 @@ impl ActiveRelay {
     ) -> (ResponseSummary, Option<ErrPacket>) {
         let end = *self.tracker.end();
         if self.end_packet == EndPacket::Hold {
-            client.connection.set_sequence(end.sequence);
+            client.connection().set_sequence(end.sequence);
             backend.set_sequence(end.sequence);
         }
         (end, self.error.take())
@@ -244,7 +244,7 @@ impl ActiveRelay {
         self.due -= count;
         let whole = self.due == 0 && self.tracker.is_between_packets();
         self.sent = if whole { RelayProgress::Packets } else { RelayProgress::Broken };
-        client.connection.set_sequence(self.tracker.end().sequence.wrapping_add(1));
+        client.connection().set_sequence(self.tracker.end().sequence.wrapping_add(1));
     }
 }
 
@@ -333,12 +333,12 @@ impl Relay {
             match column {
                 Some(column) => {
                     let capabilities = self.capabilities;
-                    client.connection.queue_with(|out| column.encode_for(capabilities, out));
+                    client.connection().queue_with(|out| column.encode_for(capabilities, out));
                 }
-                None => client.connection.queue_packet(&payload),
+                None => client.connection().queue_packet(&payload),
             }
             sent = RelayProgress::Packets;
-            if client.connection.unsent() >= FLUSH_BYTES {
+            if client.connection().unsent() >= FLUSH_BYTES {
                 client.flush(kill).await.map_err(RelayFailure::Client)?;
             }
         }

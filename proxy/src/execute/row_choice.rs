@@ -3,7 +3,7 @@
 
 use super::{Executor, compute::scratch::unreadable, outgoing::Outgoing, scatter::Sources};
 use shardline_backend::state::SqlLiteral;
-use shardline_error::{SqlError, failure::Failure};
+use shardline_error::failure::Failure;
 use shardline_results::answer::Protocol;
 use shardline_router::{
     compute::row_choice::{self, Counts, TaggedRow},
@@ -128,21 +128,25 @@ impl Executor {
     /// The result is only a hint for a locking read.
     pub(crate) async fn peek(&mut self, scatter: &Scatter) -> Result<Vec<TaggedRow>, Failure> {
         let mut state = self.state_without_transaction();
-        let name = if self.mode.is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
-        let set = state.set_variable(name, SqlLiteral::from_trusted("'READ-UNCOMMITTED'"));
-        set.map_err(|error| SqlError::internal(error.to_string()))?;
+        let name = if self.mode().is_mariadb() { "tx_isolation" } else { "transaction_isolation" };
+        state.set_variable(name, SqlLiteral::from_trusted("'READ-UNCOMMITTED'"))?;
         let mut outside = super::transaction::branches::Branches::default();
         for part in &scatter.parts {
             outside.put(self.connection_outside_transaction(part.shard).await?);
         }
         let own = (
-            mem::replace(&mut self.state, state),
-            mem::replace(&mut self.branches, outside),
+            mem::replace(self.state_mut(), state),
+            mem::replace(self.connections.branches_mut(), outside),
             mem::take(&mut self.transaction),
-            mem::take(&mut self.multi_shard),
+            mem::take(self.connections.multi_shard_mut()),
         );
         let rows = self.tagged_rows(scatter, false).await;
-        (self.state, self.branches, self.transaction, self.multi_shard) = own;
+        (
+            *self.state_mut(),
+            *self.connections.branches_mut(),
+            self.transaction,
+            *self.connections.multi_shard_mut(),
+        ) = own;
         rows
     }
 

@@ -90,7 +90,7 @@ impl Executor {
         }
         let chosen = match (self.locate(plan.locator.as_deref(), &plan.parts).await?, &plan.choice)
         {
-            (Some(rows), _) => Some(rows.narrow(&plan.parts, self.mode)),
+            (Some(rows), _) => Some(rows.narrow(&plan.parts, self.mode())),
             (None, Some(choice)) => Box::pin(self.narrow_read(choice, &plan.parts)).await?,
             (None, None) => None,
         };
@@ -131,13 +131,13 @@ impl Executor {
         self.client.confirm().await;
         if !self.transaction.is_transactional() {
             // Every shard has started to respond, so a later cutover cannot affect the result.
-            self.in_use = None;
+            self.running.release_catalog();
         }
         let visible = merger.visible_columns().unwrap_or_default();
-        if let Some(result_checksum) = &mut self.result_checksum {
+        if let Some(result_checksum) = &mut self.running.checksum {
             result_checksum.columns(visible);
         }
-        let header = header_packets(visible, self.client.capabilities, self.status(position));
+        let header = header_packets(visible, self.client.capabilities(), self.status(position));
         let mut rows_sent = 0;
         // Until rows are sent to the client, the merge can fall back to a compute plan.
         let (mut first, mut bytes) = (Vec::new(), 0);
@@ -154,7 +154,7 @@ impl Executor {
             None => self.next_merged(&mut merger, sources).await.map_err(too_late)?,
             row => row,
         } {
-            if let Some(result_checksum) = &mut self.result_checksum {
+            if let Some(result_checksum) = &mut self.running.checksum {
                 match protocol {
                     Protocol::Text => result_checksum.add(&row),
                     Protocol::Binary => result_checksum.add_binary(&row),
@@ -162,22 +162,24 @@ impl Executor {
             }
             rows_sent += 1;
             self.governed.check_rows(rows_sent)?;
-            self.client.connection.queue_packet(&row);
-            if self.client.connection.unsent() >= FLUSH_BYTES {
+            self.client.connection().queue_packet(&row);
+            if self.client.connection().unsent() >= FLUSH_BYTES {
                 self.client.flush(&self.registration.kill).await?;
             }
         }
-        self.values.found_rows = merger.rows_passed() + rows_sent;
+        self.values_mut().found_rows = merger.rows_passed() + rows_sent;
         self.observed.rows = rows_sent;
-        self.values.row_count = -1;
+        self.values_mut().row_count = -1;
         let warnings = sources
             .all
             .iter()
             .map(|source| source.warnings)
             .fold(self.governed.warnings().len() as u16, u16::saturating_add);
         let ok = OkPacket { warnings, ..OkPacket::with_status(self.status(position)) };
-        let capabilities = self.client.capabilities;
-        self.client.connection.queue_with(|out| response::encode_rows_end(&ok, capabilities, out));
+        let capabilities = self.client.capabilities();
+        self.client
+            .connection()
+            .queue_with(|out| response::encode_rows_end(&ok, capabilities, out));
         Ok(())
     }
 
@@ -450,7 +452,7 @@ impl Executor {
     ) -> Result<(), Failure> {
         let mut outcome = Ok(());
         let transactional = self.transaction.is_transactional();
-        let may_wait = self.no_wait != NoWait::Used;
+        let may_wait = self.running.no_wait != NoWait::Used;
         if !succeeded && transactional && may_wait && sources.kills.is_empty() {
             self.kill_parts(&mut sources);
         }

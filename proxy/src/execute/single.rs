@@ -239,11 +239,11 @@ impl Executor {
         outgoing: Outgoing<'_>,
     ) -> Result<u32, BackendFailure> {
         let Some(sql) = outgoing.needs_preparation() else { return Ok(0) };
-        if let Some(number) = connection.prepared(sql, &self.state) {
+        if let Some(number) = connection.prepared(sql, self.state()) {
             return Ok(number);
         }
         let prepared = Box::pin(async {
-            connection.apply(&self.state).await?;
+            connection.apply(self.state()).await?;
             connection.prepare(sql).await
         });
         Ok(prepared.await?.id)
@@ -440,7 +440,7 @@ impl Executor {
             ))
         };
         if end.kind == EndKind::Err {
-            self.client.connection.queue_packet(payload);
+            self.client.connection().queue_packet(payload);
         } else {
             let rows = end.kind == EndKind::RowsEnd;
             let mut ok = if rows {
@@ -464,8 +464,8 @@ impl Executor {
                 // The statement's transaction has ended.
                 ok.status = ok.status.difference(Status::IN_TRANS);
             }
-            let capabilities = self.client.capabilities;
-            self.client.connection.queue_with(|out| match rows {
+            let capabilities = self.client.capabilities();
+            self.client.connection().queue_with(|out| match rows {
                 true => response::encode_rows_end(&ok, capabilities, out),
                 false => ok.encode(capabilities, out),
             });
@@ -476,7 +476,7 @@ impl Executor {
 
     /// Records the rows that a statement changed, for ROW_COUNT(), statistics and the audit.
     pub(crate) fn note_affected(&mut self, rows: u64) {
-        (self.values.row_count, self.observed.rows) =
+        (self.values_mut().row_count, self.observed.rows) =
             (i64::try_from(rows).unwrap_or(i64::MAX), rows);
     }
 
@@ -484,39 +484,42 @@ impl Executor {
     pub(crate) fn note_result(&mut self, insert_id: InsertId, offset: u32, end: &ResponseSummary) {
         self.observed.rows = end.rows.max(end.affected_rows);
         match end.kind {
-            EndKind::Err => self.values.row_count = -1,
+            EndKind::Err => self.values_mut().row_count = -1,
             EndKind::RowsEnd => {
-                self.values.row_count = -1;
-                self.values.found_rows = end.rows + if end.rows > 0 { offset.into() } else { 0 };
+                self.values_mut().row_count = -1;
+                self.values_mut().found_rows =
+                    end.rows + if end.rows > 0 { offset.into() } else { 0 };
             }
-            EndKind::Ok => self.values.row_count = end.affected_rows as i64,
+            EndKind::Ok => self.values_mut().row_count = end.affected_rows as i64,
         }
         if end.kind == EndKind::Err {
             return;
         }
         match insert_id {
             InsertId::Generated(id) if end.affected_rows > 0 || end.rows > 0 => {
-                self.values.last_insert_id = id
+                self.values_mut().last_insert_id = id
             }
             InsertId::Offered { first, count, is_set } => match end.last_insert_id {
-                id if (first..first + count).contains(&id) => self.values.last_insert_id = first,
-                id @ 1.. if is_set => self.values.last_insert_id = id,
+                id if (first..first + count).contains(&id) => {
+                    self.values_mut().last_insert_id = first
+                }
+                id @ 1.. if is_set => self.values_mut().last_insert_id = id,
                 _ => {}
             },
             InsertId::Explicit { shown, is_set: true, .. }
                 if ![0, shown].contains(&end.last_insert_id) =>
             {
-                self.values.last_insert_id = end.last_insert_id;
+                self.values_mut().last_insert_id = end.last_insert_id;
             }
             InsertId::IfGenerated { named, may_update } => {
                 let has_updated = may_update && end.affected_rows != 1;
                 if !has_updated && ![0, named].contains(&end.last_insert_id) {
-                    self.values.last_insert_id = end.last_insert_id;
+                    self.values_mut().last_insert_id = end.last_insert_id;
                 }
             }
             // LAST_INSERT_ID(expr) of an UPDATE comes in the OK packet too.
             InsertId::FromServer | InsertId::None if end.last_insert_id > 0 => {
-                self.values.last_insert_id = end.last_insert_id;
+                self.values_mut().last_insert_id = end.last_insert_id;
             }
             InsertId::None
             | InsertId::FromServer

@@ -95,7 +95,7 @@ impl Executor {
                         .any(|it| it.shard == shard && it.down.is_some())
             };
             // No other connection can stand in for the one with the temporary tables.
-            if (self.reads_strictly() && !is_dispensable()) || self.temporary.is_at(shard) {
+            if (self.reads_strictly() && !is_dispensable()) || self.temporary().is_at(shard) {
                 needed.insert(shard);
             } else if !needed.contains(&shard) && !catalog.is_compute_node(shard) {
                 others.push(shard);
@@ -116,7 +116,12 @@ impl Executor {
         let mut outcome = snapshot.map(|snapshot| self.transaction.set_snapshot(snapshot));
         for connection in connections {
             match outcome {
-                Ok(()) => outcome = self.adopt(connection).await.map(|it| self.branches.put(it)),
+                Ok(()) => {
+                    outcome = self
+                        .adopt(connection)
+                        .await
+                        .map(|it| self.connections.branches_mut().put(it))
+                }
                 Err(_) if needed.contains(&connection.shard()) => self.take_back(connection).await,
                 // A spare connection, whose shard may have a branch on another.
                 Err(_) => connection.discard(),
@@ -127,11 +132,11 @@ impl Executor {
 
     pub(super) fn snapshot_start(&self) -> SnapshotStart {
         let is_default = !self.shared.distributed.server_defaults.has_isolation_differed()
-            && self.state.isolation().is_none();
+            && self.state().isolation().is_none();
         SnapshotStart {
             pools: self.shared.pools.clone(),
             wanted: self.wanted(),
-            state: self.state.clone(),
+            state: self.state().clone(),
             statements: self.transaction.start_with_snapshot(is_default),
         }
     }
@@ -175,10 +180,12 @@ impl Executor {
 
     async fn open_on_branches(&mut self, hold: &CommitHold) -> Result<OpenedShards, Failure> {
         let (distributed, mut opened) = (self.shared.distributed.clone(), OpenedShards::new());
-        let begun = self.multi_shard.begun();
+        let begun = self.connections.multi_shard_mut().begun();
         let is_quiet = begun.is_some_and(|begun| distributed.announcements().is_quiet_since(begun));
         for shard in self.transaction.branches() {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let Some(mut connection) = self.connections.branches_mut().take(shard) else {
+                continue;
+            };
             let is_current = if self.transaction.may_have_snapshot(shard) && !is_quiet {
                 distributed.has_current_snapshot(&mut connection).await
             } else {
@@ -189,7 +196,7 @@ impl Executor {
             let is_current = self.put_back(connection, is_current.map_err(Into::into)).await?;
             if !is_current {
                 // Next time, the snapshots are opened before that statement.
-                distributed.snapshot_openers.insert(self.snapshot_opener);
+                distributed.snapshot_openers.insert(self.running.snapshot_opener);
             }
             opened.push((shard, is_current && hold.delay().is_some()));
         }
@@ -216,7 +223,9 @@ impl Executor {
             false => self.open_validated(connections, needed, DeadlineBackoff::start()).await?,
         };
         for shard in branches {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let Some(mut connection) = self.connections.branches_mut().take(shard) else {
+                continue;
+            };
             let rows = read_txn_rows(&mut connection).await.map_err(Into::into);
             opened.push((shard, validated.agrees(shard, &self.put_back(connection, rows).await?)));
         }

@@ -6,11 +6,12 @@ use shardline_backend::{
     BackendConnection, TextLimits,
     state::{Names, SessionState},
 };
-use shardline_ddl::{memo::SchemaVersion, shard::definition::texts};
+use shardline_ddl::shard::definition::texts;
 use shardline_error::{
     SqlError,
     failure::{BackendFailure, Failure},
 };
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_passthrough::triggers::{ProgramUses, TriggerEffects, triggers_query};
 use std::sync::Arc;
@@ -53,8 +54,8 @@ pub(crate) async fn read_called(
     let mut uses = ProgramUses::default();
     uses.add(
         &String::from_utf8_lossy(sql),
-        exec.state.database().unwrap_or_default(),
-        exec.mode,
+        exec.state().database().unwrap_or_default(),
+        exec.mode(),
         catalog,
     );
     let Some(routines) = uses.next_routines_query() else { return Ok(None) };
@@ -72,8 +73,8 @@ async fn ask_source(
     programs: String,
 ) -> Result<TriggerEffects, Failure> {
     let mut connection = exec.connection_outside_transaction(source).await?;
-    let state = SessionState::new(Names::utf8mb4(), exec.state.database());
-    let (name, mode) = (exec.shard_name(source), exec.mode);
+    let state = SessionState::new(Names::utf8mb4(), exec.state().database());
+    let (name, mode) = (exec.shard_name(source), exec.mode());
     let mut query = async |sql: String| {
         let rows = connection.query_under(&state, sql.as_bytes(), DEFINITIONS_MAX).await;
         rows.map(texts).map_err(|error| match BackendFailure::from(error) {
@@ -105,6 +106,6 @@ impl Executor {
         &self,
         connection: &BackendConnection,
     ) -> Option<Arc<TriggerEffects>> {
-        self.source_triggers.clone().filter(|_| connection.shard().is_import_source())
+        self.running.source_triggers.clone().filter(|_| connection.shard().is_import_source())
     }
 }

@@ -24,6 +24,7 @@ use ids::Placeholders;
 use shardline_backend::{
     TextLimits,
     state::{SessionState, SqlLiteral},
+    variables::ID_SERIES,
 };
 use shardline_error::{
     SqlError,
@@ -37,8 +38,6 @@ use shardline_wire::{
     relay::{EndKind, ResponseSummary},
 };
 use std::sync::Arc;
-
-const ID_SERIES: [&str; 2] = ["auto_increment_increment", "auto_increment_offset"];
 
 /// The compute node's response to the statement.
 struct StagedResponse {
@@ -88,7 +87,7 @@ impl Executor {
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
         let own = !self.transaction.is_transactional();
-        let around = self.in_use.replace(catalog);
+        let around = self.running.catalog.replace(catalog);
         if own {
             self.transaction.begin_statement();
         }
@@ -121,7 +120,7 @@ impl Executor {
             self.diagnostics.clear();
             rehearsed = Box::pin(self.stage_and_apply(attempt(false), &run, shards)).await;
         }
-        self.in_use = around;
+        self.running.catalog = around;
         let rehearsed = if own { self.end_statement(rehearsed).await? } else { rehearsed? };
         self.finish_staged_response(&run, rehearsed).await
     }
@@ -139,7 +138,7 @@ impl Executor {
             plan.compute.fetches.iter().filter(|fetch| fetch.locked).map(|fetch| &fetch.parts);
         for part in locked.chain(plan.conflicts.iter().map(|conflicts| &conflicts.parts)).flatten()
         {
-            self.written.note(part.shard, applying.note)?;
+            self.connections.written_mut().note(part.shard, applying.note)?;
         }
         let mut scratch = self.open_scratch(&plan.compute, shards).await?;
         let rehearsed = self.stage_on(&mut scratch, &mut applying, run).await;
@@ -180,7 +179,7 @@ impl Executor {
             self.fill_conflicts(plan, conflicts, applying.is_optimistic, scratch).await?;
             self.finish_filling(scratch).await?;
         }
-        time_zone::enter(plan, scratch, &self.state)?;
+        time_zone::enter(plan, scratch, self.state())?;
         for (number, outcome) in plan.outcomes.iter().enumerate() {
             let Some(fill) = &outcome.keep else { continue };
             let name = old_rows_table(outcome, number);
@@ -203,7 +202,7 @@ impl Executor {
         // The response does not tell a generated id from an explicit one, and has neither with RETURNING.
         let sets_id = numbered.is_some() || sets_insert_id(run.outgoing.sql());
         if sets_id {
-            scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values.last_insert_id));
+            scratch.defer(&format!("DO LAST_INSERT_ID({})", self.values().last_insert_id));
         }
         let forwarded = self.forward_staged(scratch, &run).await?;
         let capabilities = scratch.connection.capabilities();
@@ -219,8 +218,8 @@ impl Executor {
                 .map_err(|error| scratch.failure(error))?,
             false => None,
         };
-        scratch.prepare_to_fill(&plan.compute, &self.state)?;
-        time_zone::enter(plan, scratch, &self.state)?;
+        scratch.prepare_to_fill(&plan.compute, self.state())?;
+        time_zone::enter(plan, scratch, self.state())?;
         let insert_id = self.check_ids(scratch, plan, numbered, &forwarded.end).await?;
         Ok(StagedResponse { forwarded, capabilities, insert_id, last_insert_id })
     }
@@ -228,20 +227,11 @@ impl Executor {
     /// Returns the session state, with the AUTO_INCREMENT increment and offset that the proxy uses.
     fn staging_state(&self) -> Result<SessionState, Failure> {
         let mut state = self.state_without_transaction();
-        let (step, offset) = self.values.id_series.unwrap_or((1, 1));
+        let (step, offset) = self.values().id_series.unwrap_or((1, 1));
         for (name, value) in ID_SERIES.into_iter().zip([step, offset]) {
-            let set = state.set_variable(name, SqlLiteral::integer(value as i64));
-            set.map_err(|error| SqlError::internal(error.to_string()))?;
+            state.set_variable(name, SqlLiteral::integer(value as i64))?;
         }
         Ok(state)
-    }
-
-    /// Returns the increment and offset of AUTO_INCREMENT values, if the session has set one.
-    #[inline]
-    pub(crate) fn id_series(&self) -> Option<(u64, u64)> {
-        let [step, offset] =
-            ID_SERIES.map(|name| self.state.variable(name)?.plain_text().parse().ok());
-        step.or(offset).map(|_| (step.unwrap_or(1).max(1), offset.unwrap_or(1)))
     }
 
     /// Runs the statement and forwards its response, except the last packet.
@@ -274,7 +264,7 @@ impl Executor {
         }
         self.client.flush(&self.registration.kill).await?;
         self.note_result(insert_id, 0, &end);
-        self.values.last_insert_id = last_insert_id.unwrap_or(self.values.last_insert_id);
+        self.values_mut().last_insert_id = last_insert_id.unwrap_or(self.values().last_insert_id);
         Ok(())
     }
 

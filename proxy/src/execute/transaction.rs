@@ -8,6 +8,7 @@
 mod barrier_wait;
 pub(crate) mod branches;
 pub(crate) mod commit;
+pub(super) mod connections;
 mod ending;
 pub(super) mod freshness;
 pub(super) mod import_sources;

@@ -175,10 +175,10 @@ impl Executor {
         let Some(rows) = rows.filter(|rows| rows.0.len() == 1 || plan.choice.is_none()) else {
             return Ok(None);
         };
-        let parts = rows.narrow(&plan.parts, self.mode);
+        let parts = rows.narrow(&plan.parts, self.mode());
         let mut follows = plan.follows.clone();
         for follow in &mut follows {
-            follow.before = rows.narrow(&follow.before, self.mode);
+            follow.before = rows.narrow(&follow.before, self.mode());
         }
         Ok(Some(Write { parts, follows, locks_rows: false, choice: None, ..plan.clone() }))
     }
@@ -476,7 +476,7 @@ impl Executor {
             InsertId::Generated(_) | InsertId::Offered { is_set: true, .. } | InsertId::FromServer
         ) && last_insert_id > 0
         {
-            self.values.last_insert_id = last_insert_id;
+            self.values_mut().last_insert_id = last_insert_id;
         }
         let ok = OkPacket {
             affected_rows,
@@ -498,8 +498,8 @@ impl Executor {
             (self.transaction.is_open(), Status::IN_TRANS),
             (self.transaction.is_read_only(), Status::IN_TRANS_READONLY),
             (position == Position::MoreFollow, Status::MORE_RESULTS),
-            (self.mode.no_backslash_escapes, Status::NO_BACKSLASH_ESCAPES),
-            (self.mode.ansi_quotes && self.mode.is_mariadb(), Status::ANSI_QUOTES),
+            (self.mode().no_backslash_escapes, Status::NO_BACKSLASH_ESCAPES),
+            (self.mode().ansi_quotes && self.mode().is_mariadb(), Status::ANSI_QUOTES),
         ];
         for (set, flag) in flags {
             if set {

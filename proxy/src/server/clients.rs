@@ -139,7 +139,7 @@ async fn serve_elsewhere(session: Box<Session>, runtime: Handle) {
         let resume = async move {
             // A socket that cannot move still works, but wakes two threads.
             for _ in 0..ATTEMPTS_MAX {
-                if session.exec.client.connection.socket_mut().move_to_this_thread().is_ok() {
+                if session.exec.client.connection().socket_mut().move_to_this_thread().is_ok() {
                     break;
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -209,7 +209,7 @@ async fn log_in(
             let (mut client, error) = *refused;
             shared.metrics.error(&error);
             client.queue_error(&error);
-            let told = tokio::time::timeout(Duration::from_secs(1), client.connection.shutdown());
+            let told = tokio::time::timeout(Duration::from_secs(1), client.connection().shutdown());
             // The client may be gone already.
             let _ = told.await;
             None

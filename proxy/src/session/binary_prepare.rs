@@ -95,11 +95,11 @@ impl Session {
             Some((Rewrite::InlineParameters, _)) => {
                 // Privileges never depend on parameter values.
                 let values = vec!["0"; scratch.digest().parameters];
-                self.check_text(&with_values(sql, self.exec.mode, &values)?, &catalog)?;
+                self.check_text(&with_values(sql, self.exec.mode(), &values)?, &catalog)?;
                 return self.prepare_on_shard(sql, &catalog).await;
             }
             Some((Rewrite::Normalize, _)) => {
-                let text = shardline_router::normalize::normalize(sql, self.exec.mode);
+                let text = shardline_router::normalize::normalize(sql, self.exec.mode());
                 let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
                 return Box::pin(self.describe_statement(&text, protocol)).await;
             }
@@ -116,7 +116,7 @@ impl Session {
             sql: &text,
             literals: scratch.literals(),
             params: Some(&[]),
-            session: &self.exec.values,
+            session: self.exec.values(),
             catalog: &catalog,
             ids: None,
         };
@@ -186,7 +186,7 @@ impl Session {
                 Err(failure) => return Err(failure),
             };
             let prepared = async {
-                connection.apply(&self.exec.state).await?;
+                connection.apply(self.exec.state()).await?;
                 Ok::<_, BackendFailure>(connection.prepare(sql).await?)
             };
             let prepared = prepared.await;
@@ -206,7 +206,7 @@ impl Session {
     ) -> Failure {
         let verbs = ["SELECT", "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH"];
         let asks = [er::NOT_SUPPORTED_YET, er::NO_SUCH_TABLE].contains(&error.number)
-            && Lexer::tokenize(sql, self.exec.mode)
+            && Lexer::tokenize(sql, self.exec.mode())
                 .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)));
         if !asks {
             return error.into();
@@ -233,20 +233,20 @@ impl Session {
             parameters: statement.parameters.len() as u16,
             warnings: statement.warnings,
         };
-        self.exec.client.connection.queue_with(|out| head.encode(out));
+        self.exec.client.connection().queue_with(|out| head.encode(out));
         let (capabilities, status) =
-            (self.exec.client.capabilities, self.exec.status(Position::Only));
+            (self.exec.client.capabilities(), self.exec.status(Position::Only));
         for definitions in [&statement.parameters, &statement.columns] {
             let definitions: &[ColumnDefinition] = definitions;
             for definition in definitions {
                 self.exec
                     .client
-                    .connection
+                    .connection()
                     .queue_with(|out| definition.encode_for(capabilities, out));
             }
             if !definitions.is_empty() && !capabilities.deprecate_eof() {
                 let eof = EofPacket { warnings: 0, status };
-                self.exec.client.connection.queue_with(|out| eof.encode(out));
+                self.exec.client.connection().queue_with(|out| eof.encode(out));
             }
         }
     }
@@ -262,7 +262,7 @@ impl Session {
         self.exec.registration.begin("Execute", &prepared.sql, now);
         prepared.cursor = None;
         let outer = prepared.context.enter(&mut self.exec, &prepared.sql);
-        let outcome = match cursor::is_wanted(payload, &prepared.sql, self.exec.mode) {
+        let outcome = match cursor::is_wanted(payload, &prepared.sql, self.exec.mode()) {
             false => self.execute_prepared(&mut prepared, payload, now).await,
             true => Box::pin(self.open_cursor(&mut prepared, payload, now)).await,
         };
@@ -293,8 +293,8 @@ impl Session {
             // Long data is now inlined in the values.
             (values, long) = (&fetched, None);
         }
-        let mut literals = parameters::literals(types, values, self.exec.mode.utf8);
-        let find = || super::pipeline::row_counts::parameters(&prepared.sql, self.exec.mode);
+        let mut literals = parameters::literals(types, values, self.exec.mode().utf8);
+        let find = || super::pipeline::row_counts::parameters(&prepared.sql, self.exec.mode());
         for number in prepared.row_counts.get_or_insert_with(find).iter() {
             if let Some(literal) = literals.get_mut(*number) {
                 super::pipeline::row_counts::convert(literal);
@@ -320,7 +320,7 @@ impl Session {
     pub(super) async fn field_list(&mut self, table: &[u8]) -> Result<(), Failure> {
         self.exec.shared.check_lease(Instant::now())?;
         self.exec.diagnostics.clear();
-        let Some(database) = self.exec.state.database().filter(|name| !is_hidden_database(name))
+        let Some(database) = self.exec.state().database().filter(|name| !is_hidden_database(name))
         else {
             return Err(SqlError::no_database().into());
         };
@@ -340,12 +340,12 @@ impl Session {
         let definitions: Vec<_> = definitions.collect();
         // The response is a result set header without the column count.
         let (capabilities, status) =
-            (self.exec.client.capabilities, self.exec.status(Position::Only));
+            (self.exec.client.capabilities(), self.exec.status(Position::Only));
         let packets = header_packets(&definitions, capabilities, status);
         let columns = &packets[1..=definitions.len()];
         self.exec.client.queue_all(columns);
         let ok = shardline_wire::OkPacket::with_status(status);
-        self.exec.client.connection.queue_with(|out| {
+        self.exec.client.connection().queue_with(|out| {
             shardline_wire::response::encode_rows_end(&ok, capabilities, out);
         });
         Ok(())

@@ -4,9 +4,9 @@
 use super::{
     Session,
     client_charset::{texts_in_utf8, with_texts},
+    nested::inner,
     parameters,
     prepared::{SessionPreparedStatement, TextSyntax},
-    statements::procedure::inner::inner,
 };
 use crate::execute::{Position, statement::Statement};
 use shardline_error::{SqlError, failure::Failure};
@@ -57,7 +57,7 @@ impl Session {
             prepared.types = Some(types);
         }
         let types = prepared.types.as_deref().ok_or_else(wrong)?;
-        let tokens = Lexer::tokenize(&prepared.sql, self.exec.mode);
+        let tokens = Lexer::tokenize(&prepared.sql, self.exec.mode());
         let tokens = tokens.map_err(|error| SqlError::refused(&error.into()))?;
         let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
         if !verbs.iter().any(|verb| tokens.is_keyword(0, verb)) {
@@ -116,7 +116,7 @@ impl Session {
         let held = self.held(inner(sql, Protocol::Text), ANSWER_BYTES_MAX, Overflow::Drop).await;
         let held = held.map_err(Failure::from)?;
         let answer = held.packets.get(HEADER_LENGTH..).unwrap_or_default();
-        Ok(OkPacket::decode(answer, self.exec.client.capabilities).ok())
+        Ok(OkPacket::decode(answer, self.exec.client.capabilities()).ok())
     }
 
     fn write_row(
@@ -136,12 +136,12 @@ impl Session {
             texts = texts_in_utf8(wide, types, &values)?;
             values = with_texts(&values, &texts);
         }
-        let literals = parameters::literals(types, &values, self.exec.mode.utf8);
+        let literals = parameters::literals(types, &values, self.exec.mode().utf8);
         for ((before, literal), parameter) in form.pieces.iter().zip(&literals).zip(row) {
             text.extend_from_slice(before);
             match parameter {
                 BulkParameter::Value(_) => {
-                    text.extend_from_slice(&literal_sql(literal, self.exec.mode))
+                    text.extend_from_slice(&literal_sql(literal, self.exec.mode()))
                 }
                 BulkParameter::Ignore if !form.is_row => {
                     return Err(SqlError::not_supported(
@@ -188,19 +188,11 @@ fn only_row(tokens: &Tokens<'_>) -> Option<Range<usize>> {
         return None;
     }
     let is_values = |index: &usize| {
-        ["VALUES", "VALUE"].iter().any(|word| tokens.is_keyword(*index, word))
+        tokens.is_any_keyword(*index, &["VALUES", "VALUE"])
             && tokens.kind(index + 1) == Some(TokenKind::LeftParen)
     };
     let first = (0..tokens.len()).find(is_values)? + 1;
-    let mut depth = 0_usize;
-    let last = (first..tokens.len()).find(|index| {
-        match tokens.kind(*index) {
-            Some(TokenKind::LeftParen) => depth += 1,
-            Some(TokenKind::RightParen) => depth -= 1,
-            _ => {}
-        }
-        depth == 0
-    })?;
+    let last = tokens.closing(first)?;
     let outside = |index: usize| !(first..last).contains(&index);
     let is_parameter = |index: usize| tokens.kind(index) == Some(TokenKind::Parameter);
     let several = tokens.kind(last + 1) == Some(TokenKind::Comma);

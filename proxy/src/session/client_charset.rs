@@ -30,7 +30,7 @@ impl Session {
     /// The client character set is not supported.
     pub(super) fn take_names(&mut self, names: Names) -> Result<(), SqlError> {
         check_charset(names.client()).map_err(|refusal| SqlError::refused(&refusal))?;
-        self.exec.state.set_names(names);
+        self.exec.state_mut().set_names(names);
         self.client_characters();
         Ok(())
     }
@@ -41,7 +41,7 @@ impl Session {
     /// The client character set is not supported.
     pub(super) fn take_handshake(&mut self, collation: u16) -> Result<(), SqlError> {
         self.reset_sql_mode()?;
-        self.take_names(Names::of_login(collation, self.exec.mode))
+        self.take_names(Names::of_login(collation, self.exec.mode()))
     }
 
     /// Gives a new session state the servers' SQL mode. Shardline's own sessions keep the plain syntax.
@@ -52,39 +52,38 @@ impl Session {
         let plain = SqlMode::of_server(&shared.settings().config.server_version);
         // ORACLE comes with the modes that it implies.
         let known = global.as_ref().and_then(|it| plain.changed_to(&it.replace("ORACLE", "")).ok());
-        self.exec.mode = known.unwrap_or(plain);
+        *self.exec.variables.mode_mut() = known.unwrap_or(plain);
 
-        let ignores_space = self.exec.client.capabilities.contains(Capabilities::IGNORE_SPACE);
-        self.exec.mode.ignore_space |= ignores_space;
+        let ignores_space = self.exec.client.capabilities().contains(Capabilities::IGNORE_SPACE);
+        self.exec.variables.mode_mut().ignore_space |= ignores_space;
         let added = if ignores_space { ",IGNORE_SPACE" } else { "" };
         let value = match global {
-            Some(global) => SqlLiteral::text((global + added).as_bytes(), None)
-                .map_err(|error| SqlError::internal(error.to_string()))?,
+            Some(global) => SqlLiteral::text((global + added).as_bytes(), None)?,
             None if ignores_space => {
                 SqlLiteral::from_trusted(&format!("CONCAT({},'{added}')", *PLAIN_SQL_MODE))
             }
             None => return Ok(()),
         };
-        let set = self.exec.state.set_variable("sql_mode", value);
-        set.map_err(|error| SqlError::internal(error.to_string()))
+        Ok(self.exec.state_mut().set_variable("sql_mode", value)?)
     }
 
     /// Call after `character_set_client` changes. If the proxy transcodes it, servers get UTF-8.
     pub(super) fn client_characters(&mut self) {
-        self.wide = AsciiUnsafeCharset::of(self.exec.state.names().client());
+        self.wide = AsciiUnsafeCharset::of(self.exec.state().names().client());
         if self.wide.is_some() {
-            let names = self.exec.state.names();
+            let names = self.exec.state().names();
             // Cannot fail: these names were accepted before.
             let names = Names::new("utf8mb4", names.results(), names.collation());
-            names.into_iter().for_each(|names| self.exec.state.set_names(names));
+            names.into_iter().for_each(|names| self.exec.state_mut().set_names(names));
         }
         self.reads_utf8();
     }
 
     /// Updates the UTF-8 flags of the SQL mode. Call after any character set changes.
     pub(super) fn reads_utf8(&mut self) {
-        self.exec.mode.utf8 = self.wide.is_some() || self.exec.state.names().are_utf8();
-        self.exec.mode.utf8_names = self.exec.state.names().client_is_utf8();
+        self.exec.variables.mode_mut().utf8 =
+            self.wide.is_some() || self.exec.state().names().are_utf8();
+        self.exec.variables.mode_mut().utf8_names = self.exec.state().names().client_is_utf8();
     }
 
     /// Runs `with` on the statement in UTF-8, the catalog's encoding, declared as such to servers.
@@ -93,14 +92,14 @@ impl Session {
         sql: &[u8],
         with: impl AsyncFnOnce(&mut Self, &[u8]) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let own = self.exec.state.names().clone();
+        let own = self.exec.state().names().clone();
         let text = self.text_in_utf8(sql, own.client()).await?;
-        self.exec.state.set_names(own.with_utf8_client());
+        self.exec.state_mut().set_names(own.with_utf8_client());
         self.reads_utf8();
         let done = with(self, &text).await;
         // Restore the character sets, unless the statement changed them.
-        if *self.exec.state.names() == own.with_utf8_client() {
-            self.exec.state.set_names(own);
+        if *self.exec.state().names() == own.with_utf8_client() {
+            self.exec.state_mut().set_names(own);
             self.reads_utf8();
         }
         done
@@ -108,7 +107,7 @@ impl Session {
 
     /// Converts a statement to UTF-8 on a server, and verifies that it round-trips.
     async fn text_in_utf8(&mut self, sql: &[u8], charset: &str) -> Result<Vec<u8>, Failure> {
-        let sql = with_bytes_in_digits(sql, self.exec.mode)?;
+        let sql = with_bytes_in_digits(sql, self.exec.mode())?;
         if sql.is_ascii() {
             return Ok(sql);
         }
@@ -133,7 +132,7 @@ impl Session {
     ) -> Result<Cow<'a, [u8]>, SqlError> {
         let text = match Command::decode(payload) {
             Ok(Command::Query(sql) | Command::StmtPrepare(sql)) => {
-                wide.statement(sql, self.exec.mode)
+                wide.statement(sql, self.exec.mode())
             }
             Ok(Command::InitDb(name)) => {
                 wide.utf8(name).map(|name| Cow::Owned(name.into_owned().into_bytes()))

@@ -54,7 +54,7 @@ impl Session {
             Command::Query(sql) => self.text(sql, Position::Only).await,
             Command::StmtPrepare(sql) => {
                 self.exec.registration.begin("Prepare", sql, now);
-                self.exec.diagnostics.begin(sql, self.exec.mode);
+                self.exec.diagnostics.begin(sql, self.exec.mode());
                 self.prepare(sql).await
             }
             Command::StmtExecute { statement_id, payload } => {
@@ -97,7 +97,7 @@ impl Session {
             }
             Command::Statistics => {
                 let line = self.statistics();
-                self.exec.client.connection.queue_packet(line.as_bytes());
+                self.exec.client.connection().queue_packet(line.as_bytes());
                 Ok(())
             }
             Command::FieldList { table, .. } => self.field_list(table).await,
@@ -148,7 +148,7 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let (warnings, info) = (self.exec.diagnostics.count(), Bytes::from_static(text.as_bytes()));
-        let session = std::mem::take(&mut self.exec.tracked);
+        let session = std::mem::take(self.exec.client.tracked());
         let ok = OkPacket {
             warnings,
             info,
@@ -166,8 +166,8 @@ impl Session {
             _ => return Err(SqlError::unknown_command(0x1b).into()),
         };
         let ok = OkPacket::with_status(self.exec.status(Position::Only));
-        let capabilities = self.exec.client.capabilities;
-        self.exec.client.connection.queue_with(|out| {
+        let capabilities = self.exec.client.capabilities();
+        self.exec.client.connection().queue_with(|out| {
             shardline_wire::response::encode_rows_end(&ok, capabilities, out);
         });
         Ok(())
@@ -180,27 +180,26 @@ impl Session {
             crate::execute::transaction::Chain::No,
         );
         let rolled_back = self.exec.finish(finish).await;
-        self.exec.branches.clear();
-        self.exec.named_locks.clear();
-        self.exec.temporary = Default::default();
+        self.exec.connections.reset();
         self.handlers = Default::default();
         self.unlock_tables().await?;
         self.exec.transaction = crate::execute::transaction::Transaction::default();
         self.statements = Statements::new(&self.exec.shared.settings().config.limits);
-        let database = self.exec.state.database().map(str::to_owned);
-        self.exec.state = SessionState::new(self.exec.state.names().clone(), database.as_deref());
+        let database = self.exec.state().database().map(str::to_owned);
+        *self.exec.state_mut() =
+            SessionState::new(self.exec.state().names().clone(), database.as_deref());
         self.reset_sql_mode()?;
         self.reads_utf8();
         self.exec.settings =
             crate::execute::settings::Settings::new(&self.exec.shared.settings().config);
-        self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
-        self.exec.values.read_from = self.exec.settings.read_from.name();
+        self.exec.values_mut().read_consistency = self.exec.settings.read_consistency.name();
+        self.exec.values_mut().read_from = self.exec.settings.read_from.name();
         pipeline::policy::show_time_variables(&mut self.exec);
         self.exec.diagnostics.clear();
         self.take_default_roles();
-        self.exec.values.last_insert_id = 0;
-        self.exec.values.found_rows = 0;
-        self.exec.values.row_count = 0;
+        self.exec.values_mut().last_insert_id = 0;
+        self.exec.values_mut().found_rows = 0;
+        self.exec.values_mut().row_count = 0;
         rolled_back
     }
 
@@ -215,7 +214,7 @@ impl Session {
         let accepted = server::change_user(
             lent,
             rest,
-            self.exec.client.capabilities,
+            self.exec.client.capabilities(),
             self.scramble,
             &shared.settings().wire,
             &users,
@@ -234,15 +233,15 @@ impl Session {
                 return Err(ClientLost::Told.into());
             }
         };
-        self.exec.client.connection = accepted.connection;
+        *self.exec.client.connection() = accepted.connection;
         let login = accepted.login;
         if let Err(error) = self.log_in(&attempt) {
             self.exec.client.queue_error(&error);
             self.exec.client.flush(&self.exec.registration.kill).await?;
             return Err(ClientLost::Told.into());
         }
-        self.exec.state = SessionState::new(Names::utf8mb4(), None);
-        self.take_names(Names::of_login(login.charset, self.exec.mode))?;
+        *self.exec.state_mut() = SessionState::new(Names::utf8mb4(), None);
+        self.take_names(Names::of_login(login.charset, self.exec.mode()))?;
         self.exec.registration.set_database(None);
         if let Some(database) = login.database.as_deref().filter(|name| !name.is_empty()) {
             self.use_database(database)?;
@@ -254,7 +253,7 @@ impl Session {
         let (temp_table, _) = tokio::net::UnixStream::pair()
             .map_err(|error| SqlError::internal(format!("cannot create a socket pair: {error}")))?;
         let temp_table = Connection::new(Stream::from(temp_table), 0);
-        Ok(std::mem::replace(&mut self.exec.client.connection, temp_table))
+        Ok(std::mem::replace(self.exec.client.connection(), temp_table))
     }
 
     /// Sets the default database.
@@ -267,7 +266,7 @@ impl Session {
             return Err(SqlError::unknown_database(name));
         }
         self.check_reach(name, &self.exec.catalog())?;
-        self.exec.state.set_database(Some(name));
+        self.exec.state_mut().set_database(Some(name));
         self.exec.registration.set_database(Some(name));
         Ok(())
     }
@@ -311,7 +310,7 @@ impl Session {
             return None;
         }
         // The router reports the error for text that cannot be tokenized.
-        let pieces = pieces(sql, self.exec.mode).unwrap_or_default();
+        let pieces = pieces(sql, self.exec.mode()).unwrap_or_default();
         (pieces.len() > 1).then_some(pieces)
     }
 
@@ -325,7 +324,7 @@ impl Session {
             let position = if index == last { Position::Last } else { Position::MoreFollow };
             let began = Instant::now();
             self.text(&sql[piece.clone()], position).await?;
-            if index < last && self.exec.policy.is_engaged {
+            if index < last && self.exec.running.policy().is_engaged {
                 pipeline::policy::end_statement(self, &[], None, began.elapsed());
                 self.exec.registration.clear_deadline();
             }

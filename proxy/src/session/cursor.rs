@@ -62,9 +62,9 @@ impl Session {
             return Err(SqlError::too_many_cursors(limits.cursors_max).into());
         }
         let spool = Spool::new(limits.cursor_bytes_max);
-        self.exec.client.connection.hold_all(MEMORY_MAX, spool);
+        self.exec.client.connection().hold_all(MEMORY_MAX, spool);
         let outcome = self.execute_prepared(prepared, payload, now).await;
-        let mut held = self.exec.client.connection.take_held();
+        let mut held = self.exec.client.connection().take_held();
         if !matches!(outcome, Ok(()) | Err(Failure::Forwarded)) {
             return outcome;
         }
@@ -76,19 +76,19 @@ impl Session {
         let first = rows.next().await.map_err(lost)?.unwrap_or_default();
         if outcome.is_err() || matches!(first.get(HEADER_LENGTH), Some(&(OK | ERR))) {
             // Either there is no result set, or an error follows the rows.
-            self.exec.client.connection.queue_renumbered(&first);
+            self.exec.client.connection().queue_renumbered(&first);
             while let Some(packets) = rows.next().await.map_err(lost)? {
                 self.send_portion(&packets).await?;
             }
             return outcome;
         }
-        let capabilities = self.exec.client.capabilities;
+        let capabilities = self.exec.client.capabilities();
         let columns = column::decode_count(&first[HEADER_LENGTH..]);
         let columns = columns.map_err(|error| SqlError::internal(error.to_string()))?;
-        self.exec.client.connection.queue_renumbered(&first);
+        self.exec.client.connection().queue_renumbered(&first);
         for _ in 0..columns {
             let definition = rows.next().await.map_err(lost)?.unwrap_or_default();
-            self.exec.client.connection.queue_renumbered(&definition);
+            self.exec.client.connection().queue_renumbered(&definition);
         }
         if !capabilities.deprecate_eof() {
             rows.next().await.map_err(lost)?;
@@ -107,7 +107,7 @@ impl Session {
         let Some(mut cursor) = prepared.cursor.take() else {
             return Err(SqlError::no_cursor(id).into());
         };
-        let capabilities = self.exec.client.capabilities;
+        let capabilities = self.exec.client.capabilities();
         for _ in 0..count {
             let Some(packets) = cursor.next.take() else { break };
             self.send_portion(&packets).await?;
@@ -123,8 +123,8 @@ impl Session {
     }
 
     async fn send_portion(&mut self, packets: &[u8]) -> Result<(), Failure> {
-        self.exec.client.connection.queue_renumbered(packets);
-        if self.exec.client.connection.unsent() >= FLUSH_BYTES {
+        self.exec.client.connection().queue_renumbered(packets);
+        if self.exec.client.connection().unsent() >= FLUSH_BYTES {
             self.exec.client.flush(&self.exec.registration.kill).await?;
         }
         Ok(())
@@ -134,8 +134,8 @@ impl Session {
         let status = self.exec.status(Position::Only).union(status);
         let ok =
             OkPacket { warnings: self.exec.diagnostics.count(), ..OkPacket::with_status(status) };
-        let capabilities = self.exec.client.capabilities;
-        self.exec.client.connection.queue_with(|out| encode_rows_end(&ok, capabilities, out));
+        let capabilities = self.exec.client.capabilities();
+        self.exec.client.connection().queue_with(|out| encode_rows_end(&ok, capabilities, out));
     }
 }
 

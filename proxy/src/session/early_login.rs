@@ -53,9 +53,9 @@ impl Session {
         }
 
         self.is_dialect_guessed = false;
-        let SqlMode { utf8, utf8_names, .. } = self.exec.mode;
+        let SqlMode { utf8, utf8_names, .. } = self.exec.mode();
         self.reset_sql_mode()?;
-        self.exec.mode = SqlMode { utf8, utf8_names, ..self.exec.mode };
+        *self.exec.variables.mode_mut() = SqlMode { utf8, utf8_names, ..self.exec.mode() };
         Ok(())
     }
 }

@@ -20,13 +20,15 @@ impl Session {
             None if attempt.user == PEER_USER => self.become_account(PEER_USER),
             None => return Err(SqlError::denied_to_grant(&attempt.user, &self.host)),
         }
-        self.exec.values.user = format!("{}@{}", self.user, self.host);
+        self.exec.values_mut().user = format!("{}@{}", self.user, self.host);
         self.take_default_roles();
         let Some(account) = &attempt.account else { return Ok(()) };
         let audit = shared.governor.policies(&catalog).audit.clone();
         let admitted = match audit.logins && shared.audit.refuses() {
             true => Err(SqlError::audit_unavailable()),
-            false => shared.logins.admit(account, self.exec.client.connection.stream(), &self.host),
+            false => {
+                shared.logins.admit(account, self.exec.client.connection().stream(), &self.host)
+            }
         };
         shared.audit_login(
             self.exec.registration.id,
@@ -42,7 +44,7 @@ impl Session {
     pub(super) fn become_account(&mut self, key: &str) {
         let name = AccountName::of(key);
         (self.account, self.user) = (key.to_owned(), name.user.to_owned());
-        self.exec.values.current_user = name.to_string();
+        self.exec.values_mut().current_user = name.to_string();
         self.exec.registration.set_user(&self.user);
         self.exec.governed = Governed::new(key, self.user == PEER_USER);
     }

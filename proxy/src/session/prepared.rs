@@ -33,7 +33,7 @@ pub(crate) struct TextSyntax<'a> {
 impl<'a> TextSyntax<'a> {
     #[inline]
     pub(crate) fn of(exec: &'a Executor) -> Self {
-        Self { mode: exec.mode, charset: exec.state.names().client() }
+        Self { mode: exec.mode(), charset: exec.state().names().client() }
     }
 }
 

@@ -33,17 +33,17 @@ struct OuterVariables {
 impl PreparedContext {
     pub(super) fn of(exec: &Executor) -> Self {
         Self {
-            database: exec.state.database().map(Into::into),
-            sql_mode: exec.state.variable("sql_mode").cloned(),
-            collation: exec.state.names().collation().into(),
+            database: exec.state().database().map(Into::into),
+            sql_mode: exec.state().variable("sql_mode").cloned(),
+            collation: exec.state().names().collation().into(),
         }
     }
 
     /// Gives the session these settings for one execution of `sql`.
     #[inline]
     pub(super) fn enter(&self, exec: &mut Executor, sql: &[u8]) -> OuterContext {
-        let is_unchanged = exec.state.variable("sql_mode") == self.sql_mode.as_ref()
-            && exec.state.names().collation() == &*self.collation;
+        let is_unchanged = exec.state().variable("sql_mode") == self.sql_mode.as_ref()
+            && exec.state().names().collation() == &*self.collation;
         OuterContext {
             database: switch_database(exec, self.database.as_deref()),
             variables: if is_unchanged { None } else { self.set_variables(exec, sql) },
@@ -52,7 +52,7 @@ impl PreparedContext {
 
     #[cold]
     fn set_variables(&self, exec: &mut Executor, sql: &[u8]) -> Option<Box<OuterVariables>> {
-        let tokens = Lexer::tokenize(sql, exec.mode).ok()?;
+        let tokens = Lexer::tokenize(sql, exec.mode()).ok()?;
         let has = |kind: TokenKind| tokens.iter().any(|it| it.kind == kind);
         // A statement that reads or assigns a variable must find the session's value.
         let may_name_variable = |at: &usize| match tokens[*at].kind {
@@ -68,32 +68,34 @@ impl PreparedContext {
             || (tokens.is_keyword(0, "SET") && (mentions(b"names") || mentions(b"char")));
 
         let sql_mode = if mentions(b"sql_mode") { None } else { self.set_sql_mode(exec) };
-        let own = exec.state.names().clone();
+        let own = exec.state().names().clone();
         // MariaDB gives parameters the collation of the execution. Both servers convert them to its
         // character set.
         let keeps_parameters = !has(TokenKind::Parameter)
-            || (!exec.mode.is_mariadb()
+            || (!exec.mode().is_mariadb()
                 && own.collation().split('_').next() == self.collation.split('_').next());
         let names = Names::new(own.client(), own.results(), &self.collation).ok();
         let names = names.filter(|it| {
             *it != own && has(TokenKind::String) && keeps_parameters && !uses_collation
         });
         let names = names.map(|names| {
-            let utf8 = std::mem::replace(&mut exec.mode.utf8, names.are_utf8());
-            exec.state.set_names(names);
+            let utf8 = std::mem::replace(&mut exec.variables.mode_mut().utf8, names.are_utf8());
+            exec.state_mut().set_names(names);
             (own, utf8)
         });
         Some(Box::new(OuterVariables { sql_mode, names }))
     }
 
     fn set_sql_mode(&self, exec: &mut Executor) -> Option<(Option<SqlLiteral>, SqlMode)> {
-        let own = exec.state.variable("sql_mode").cloned();
+        let own = exec.state().variable("sql_mode").cloned();
         let [prepared, current] = [&self.sql_mode, &own]
             .map(|it| exec.shared.distributed.server_defaults.mode_names(it.as_ref()));
-        let names = execution_mode(&prepared, &current, exec.mode.is_mariadb())?;
-        let mode = exec.mode.changed_to(&names).ok()?;
-        exec.state.set_variable("sql_mode", SqlLiteral::text(names.as_bytes(), None).ok()?).ok()?;
-        Some((own, std::mem::replace(&mut exec.mode, mode)))
+        let names = execution_mode(&prepared, &current, exec.mode().is_mariadb())?;
+        let mode = exec.mode().changed_to(&names).ok()?;
+        exec.state_mut()
+            .set_variable("sql_mode", SqlLiteral::text(names.as_bytes(), None).ok()?)
+            .ok()?;
+        Some((own, std::mem::replace(exec.variables.mode_mut(), mode)))
     }
 }
 
@@ -104,15 +106,16 @@ impl OuterContext {
         switch_database(exec, self.database.as_deref());
         let Some(variables) = self.variables else { return };
         if let Some((names, utf8)) = variables.names {
-            exec.state.set_names(names);
-            exec.mode.utf8 = utf8;
+            exec.state_mut().set_names(names);
+            exec.variables.mode_mut().utf8 = utf8;
         }
         if let Some((value, mode)) = variables.sql_mode {
-            exec.mode = SqlMode { utf8: exec.mode.utf8, utf8_names: exec.mode.utf8_names, ..mode };
+            *exec.variables.mode_mut() =
+                SqlMode { utf8: exec.mode().utf8, utf8_names: exec.mode().utf8_names, ..mode };
             match value {
                 // It was stored before, so it fits.
-                Some(value) => drop(exec.state.set_variable("sql_mode", value)),
-                None => exec.state.set_variable_default("sql_mode"),
+                Some(value) => drop(exec.state_mut().set_variable("sql_mode", value)),
+                None => exec.state_mut().set_variable_default("sql_mode"),
             }
         }
     }
@@ -122,7 +125,7 @@ impl OuterContext {
 #[inline]
 fn switch_database(exec: &mut Executor, database: Option<&str>) -> Option<Box<str>> {
     let database = database?;
-    let before = exec.state.database().filter(|before| *before != database)?.into();
-    exec.state.set_database(Some(database));
+    let before = exec.state().database().filter(|before| *before != database)?.into();
+    exec.state_mut().set_database(Some(database));
     Some(before)
 }

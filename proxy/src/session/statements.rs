@@ -12,7 +12,7 @@ mod load;
 pub(super) mod lock_tables;
 mod maintain;
 mod operations;
-pub(crate) mod procedure;
+mod programs;
 mod routine;
 mod session_statement;
 mod set;

@@ -390,11 +390,6 @@ impl Statistics {
         self.slow.since(number)
     }
 
-    /// The number of the newest slow statement.
-    pub fn slow_last(&self) -> u64 {
-        self.slow.last()
-    }
-
     /// Returns the seconds per point, and the points not older than `span`.
     pub fn series(&self, span: Duration) -> (u64, Vec<Point>) {
         self.series.lock().points(span)

@@ -79,8 +79,4 @@ impl SlowLog {
         let kept = self.kept.lock();
         kept.statements.iter().filter(|one| one.number > number).cloned().collect()
     }
-
-    pub(super) fn last(&self) -> u64 {
-        self.kept.lock().last
-    }
 }

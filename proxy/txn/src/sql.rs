@@ -17,7 +17,7 @@ pub use counts::{count_branches, count_left, count_orphans, count_prepared};
 pub use tables::{READ_VERSION, SCHEMA_VERSION, SETUP};
 
 use crate::{
-    forget::{BATCH_MAX, CommittedTxn},
+    forget::BATCH_MAX,
     lock_key::{LockCheck, LockKey, LockSet},
     outcome::{ALL, Decision},
     recovery::SCAN_ROWS_MAX,
@@ -525,12 +525,6 @@ pub fn check_and_commit(check: &LockCheck, reads: LockReads) -> Packet {
 /// Builds the first part of [`check_and_commit`].
 pub fn read_warnings() -> Packet {
     Packet::default().then(StatementRole::Plain, "SHOW WARNINGS LIMIT 64")
-}
-
-/// Extracts one shard's branches from a forget batch, for [`forget_branches`].
-pub fn branches_on(shard: ShardId, batch: &[CommittedTxn]) -> Vec<(Xid, LockSet)> {
-    let all = batch.iter().flat_map(|one| one.branches.iter().map(move |branch| (one.xid, branch)));
-    all.filter(|(_, (on, _))| *on == shard).map(|(xid, (_, locks))| (xid, locks.clone())).collect()
 }
 
 /// Decodes a `participants` column; `None` if it is malformed.

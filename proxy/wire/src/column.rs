@@ -8,6 +8,9 @@ use crate::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 
+/// The `decimals` value of a column without a fixed number of decimals.
+pub const DECIMALS_NOT_FIXED: u8 = 31;
+
 /// Column flag: NULL is not allowed.
 pub const NOT_NULL: u16 = 0x0001;
 /// Column flag: part of the primary key.

@@ -293,11 +293,6 @@ impl Connection {
         &self.received
     }
 
-    /// Returns the buffered bytes mutably, to rewrite sequence ids in place.
-    pub fn buffered_mut(&mut self) -> &mut [u8] {
-        &mut self.received
-    }
-
     /// Discards the first `count` buffered bytes.
     ///
     /// # Panics
@@ -349,12 +344,6 @@ impl Connection {
     /// Whether a flush may be needed. TLS and compression can buffer bytes internally.
     pub fn may_flush(&self) -> bool {
         !self.unsent.is_empty() || self.stream.is_wrapped()
-    }
-
-    /// Discards queued, unsent bytes, such as a response that is replaced by an error. Must not be
-    /// called after an unfinished `flush`.
-    pub fn discard_unsent(&mut self) {
-        self.unsent.clear();
     }
 
     /// Holds back up to `max` bytes of subsequently queued output until [`Connection::take_held`].

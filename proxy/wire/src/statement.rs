@@ -5,7 +5,7 @@ use crate::{
     reader::{DecodeError, Reader},
     value::{ColumnType, Value},
 };
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, BytesMut};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -185,14 +185,6 @@ pub fn encode_execute(
     Ok(())
 }
 
-/// Replaces the statement id in the payload of any COM_STMT_* command except COM_STMT_PREPARE, so
-/// that it can be forwarded otherwise unchanged. Ignores payloads that are too short.
-pub fn set_statement_id(payload: &mut [u8], statement_id: u32) {
-    if let Some(place) = payload.get_mut(1..5) {
-        place.copy_from_slice(&statement_id.to_le_bytes());
-    }
-}
-
 /// Size-limited COM_STMT_SEND_LONG_DATA values of one statement, kept until its next execution.
 #[derive(Clone, Debug, Default)]
 pub struct LongData {
@@ -246,9 +238,4 @@ impl LongData {
     pub fn clear(&mut self) {
         *self = Self::default();
     }
-}
-
-/// Appends a COM_STMT_SEND_LONG_DATA payload.
-pub fn encode_long_data(statement_id: u32, parameter: u16, data: &Bytes, out: &mut BytesMut) {
-    crate::command::Command::StmtSendLongData { statement_id, parameter, data }.encode(out);
 }

@@ -110,9 +110,11 @@ pub fn collation_names(create: &str) -> Vec<String> {
 /// Returns the character sets of types, conversions and strings that have no collation, within at least
 /// `depth_min` parentheses. The strings of a program with dynamic SQL are read as SQL too.
 fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
-    let is_dynamic = (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE"]));
-    let has_collation = |at: usize| is_any(at, &["COLLATE"]) && !is_any(at + 1, &["DEFAULT"]);
+    let is_dynamic =
+        (0..tokens.len()).any(|at| tokens.is_any_keyword(at, &["PREPARE", "IMMEDIATE"]));
+    let has_collation = |at: usize| {
+        tokens.is_any_keyword(at, &["COLLATE"]) && !tokens.is_any_keyword(at + 1, &["DEFAULT"])
+    };
     let (mut found, mut depth) = (Vec::new(), 0_usize);
     for at in 1..tokens.len() {
         match tokens.kind(at) {
@@ -122,12 +124,13 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
         }
         // A table option may have an equals sign.
         let before = at.wrapping_sub(if tokens.text(at - 1) == b"=" { 2 } else { 1 });
-        let is_charset = is_any(before, &["USING", "CHARSET", "NAMES"])
-            || (is_any(before, &["SET"]) && is_any(before.wrapping_sub(1), &["CHARACTER", "CHAR"]));
+        let is_charset = tokens.is_any_keyword(before, &["USING", "CHARSET", "NAMES"])
+            || (tokens.is_any_keyword(before, &["SET"])
+                && tokens.is_any_keyword(before.wrapping_sub(1), &["CHARACTER", "CHAR"]));
         let is_closed = tokens.kind(at + 1) == Some(TokenKind::RightParen);
         let is_collated = has_collation(at + 1)
-            || is_any(at + 1, &["BINARY"])
-            || (is_any(at + 1, &["DEFAULT"]) && has_collation(at + 2))
+            || tokens.is_any_keyword(at + 1, &["BINARY"])
+            || (tokens.is_any_keyword(at + 1, &["DEFAULT"]) && has_collation(at + 2))
             || (is_closed && has_collation(at + 2));
         if depth >= depth_min {
             let has_length = tokens.kind(at + 1) == Some(TokenKind::LeftParen);
@@ -135,24 +138,27 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
             let is_in_type =
                 (matches!(tokens.kind(at - 1), Some(TokenKind::Word | TokenKind::RightParen))
                     || tokens.text(at - 1).starts_with(b"`"))
-                    && !is_any(
+                    && !tokens.is_any_keyword(
                         at - 1,
                         &[
                             "SELECT", "WHERE", "AND", "OR", "SET", "BY", "INTO", "FROM", "DECLARE",
                             "IF",
                         ],
                     );
-            let is_national = (is_in_type && is_any(at, &["NCHAR", "NVARCHAR"]))
-                || (is_any(at - 1, &["NATIONAL"]) && is_any(at, &["CHAR", "CHARACTER", "VARCHAR"]));
-            let is_bare = is_any(at - 1, &["COLLATE"])
-                && is_any(at, &["DEFAULT"])
-                && !is_any(at.wrapping_sub(3), &["SET", "CHARSET"]);
+            let is_national = (is_in_type && tokens.is_any_keyword(at, &["NCHAR", "NVARCHAR"]))
+                || (tokens.is_any_keyword(at - 1, &["NATIONAL"])
+                    && tokens.is_any_keyword(at, &["CHAR", "CHARACTER", "VARCHAR"]));
+            let is_bare = tokens.is_any_keyword(at - 1, &["COLLATE"])
+                && tokens.is_any_keyword(at, &["DEFAULT"])
+                && !tokens.is_any_keyword(at.wrapping_sub(3), &["SET", "CHARSET"]);
             found.extend(
                 (is_national && !has_collation(at + if has_length { 4 } else { 1 }))
                     .then_some("utf8mb3"),
             );
-            found
-                .extend((is_in_type && is_any(at, &["UNICODE"]) && !is_collated).then_some("ucs2"));
+            found.extend(
+                (is_in_type && tokens.is_any_keyword(at, &["UNICODE"]) && !is_collated)
+                    .then_some("ucs2"),
+            );
             // It is the default of the database's character set, which is usually this one.
             found.extend(is_bare.then_some("utf8mb4"));
         }
@@ -165,16 +171,21 @@ fn uncollated(tokens: &Tokens<'_>, depth_min: usize) -> Vec<&'static str> {
         let is_string =
             |at: usize| matches!(tokens.kind(at), Some(TokenKind::String | TokenKind::Introducer));
         let is_operator = |at: usize| {
-            is_any(at, &["LIKE", "REGEXP"]) || matches!(tokens.text(at), [b'<' | b'=' | b'>', ..])
+            tokens.is_any_keyword(at, &["LIKE", "REGEXP"])
+                || matches!(tokens.text(at), [b'<' | b'=' | b'>', ..])
         };
         let matters = depth_min == 0
             || (is_operator(at + 2) && is_string(at + 3))
             || (is_operator(at - 1) && is_string(at.wrapping_sub(2)));
         let introduced = match tokens.kind(at) {
-            Some(TokenKind::Introducer) if matters && !is_any(at + 2, &["COLLATE"]) => {
+            Some(TokenKind::Introducer)
+                if matters && !tokens.is_any_keyword(at + 2, &["COLLATE"]) =>
+            {
                 &tokens.text(at)[1..]
             }
-            Some(TokenKind::NationalString) if !is_any(at + 1, &["COLLATE"]) => b"utf8",
+            Some(TokenKind::NationalString) if !tokens.is_any_keyword(at + 1, &["COLLATE"]) => {
+                b"utf8"
+            }
             _ => b"",
         };
         if (is_charset && !is_collated && depth >= depth_min) || !introduced.is_empty() {

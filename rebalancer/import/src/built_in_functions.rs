@@ -92,7 +92,7 @@ fn called_names(sql: &str, sql_mode: &str) -> BTreeSet<String> {
         tokens.kind(*at) == Some(TokenKind::Word)
             && tokens.kind(at + 1) == Some(TokenKind::LeftParen)
             && tokens.kind(at - 1) != Some(TokenKind::Dot)
-            && !BEFORE_OTHER_NAMES.iter().any(|word| tokens.is_keyword(at - 1, word))
+            && !tokens.is_any_keyword(at - 1, &BEFORE_OTHER_NAMES)
     };
     let names = (1..tokens.len()).filter(is_call).filter_map(|at| tokens.identifier(at));
     names.map(|it| it.to_uppercase()).collect()

@@ -243,7 +243,6 @@ async fn foreign_keys(source: &mut Server) -> Result<(Vec<[String; 3]>, bool)> {
 /// Returns the databases that qualify names in a program. Most qualifiers could be tables or aliases, so they
 /// count only if they are `known` to be databases.
 fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> {
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let name_at =
         |at: usize| String::from_utf8_lossy(tokens.text(at)).trim_matches(['`', '"']).to_owned();
     let unqualified = (0..tokens.len()).filter(|at| tokens.kind(at + 1) != Some(TokenKind::Dot));
@@ -253,18 +252,21 @@ fn used_databases(tokens: &Tokens<'_>, known: &BTreeSet<String>) -> Vec<String> 
     let qualifier = |at: usize| {
         (tokens.kind(at + 1) == Some(TokenKind::Dot)).then_some(())?;
         let name = name_at(at);
-        let is_certain = is_any(at - 1, &["JOIN", "CALL"])
-            || (is_any(at - 1, &["FOR"]) && is_any(at - 2, &["VALUE"]))
-            || (is_any(at - 2, &["NEXTVAL", "LASTVAL", "SETVAL"]) && tokens.text(at - 1) == b"(")
-            || (is_any(at - 1, &["INTO"]) && is_any(at - 2, &["INSERT", "REPLACE", "IGNORE"]));
+        let is_certain = tokens.is_any_keyword(at - 1, &["JOIN", "CALL"])
+            || (tokens.is_any_keyword(at - 1, &["FOR"])
+                && tokens.is_any_keyword(at - 2, &["VALUE"]))
+            || (tokens.is_any_keyword(at - 2, &["NEXTVAL", "LASTVAL", "SETVAL"])
+                && tokens.text(at - 1) == b"(")
+            || (tokens.is_any_keyword(at - 1, &["INTO"])
+                && tokens.is_any_keyword(at - 2, &["INSERT", "REPLACE", "IGNORE"]));
         let is_likely = !may_be_alias(&name)
-            || (is_any(at - 1, &["FROM"]) && !is_function_argument(tokens, at))
-            || is_any(at - 1, &["UPDATE", "INSERT", "REPLACE", "TABLE", "TRUNCATE"])
+            || (tokens.is_any_keyword(at - 1, &["FROM"]) && !is_function_argument(tokens, at))
+            || tokens.is_any_keyword(at - 1, &["UPDATE", "INSERT", "REPLACE", "TABLE", "TRUNCATE"])
             || tokens.kind(at + 3) == Some(TokenKind::LeftParen);
         (is_certain || (is_likely && known.contains(&name))).then_some(name)
     };
     let mut used = Vec::from_iter((2..tokens.len()).filter_map(qualifier));
-    if (0..tokens.len()).any(|at| is_any(at, &["PREPARE", "IMMEDIATE", "CALL"])) {
+    if (0..tokens.len()).any(|at| tokens.is_any_keyword(at, &["PREPARE", "IMMEDIATE", "CALL"])) {
         for at in (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::String)) {
             let text = [b"DO ", &*unquote(tokens.text(at), tokens.mode)].concat();
             let inner =

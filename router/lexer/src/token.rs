@@ -264,6 +264,25 @@ impl<'a> Tokens<'a> {
         self.tokens.get(index).is_some_and(|token| is_keyword(self.sql, *token, keyword))
     }
 
+    /// Whether the token at `index` is one of these keywords.
+    pub fn is_any_keyword(&self, index: usize, keywords: &[&str]) -> bool {
+        keywords.iter().any(|keyword| self.is_keyword(index, keyword))
+    }
+
+    /// Returns the index of the parenthesis that closes the one at `open`.
+    pub fn closing(&self, open: usize) -> Option<usize> {
+        (self.kind(open)? == TokenKind::LeftParen).then_some(())?;
+        let mut depth = 0_usize;
+        (open..self.len()).find(|at| {
+            match self[*at].kind {
+                TokenKind::LeftParen => depth += 1,
+                TokenKind::RightParen => depth -= 1,
+                _ => {}
+            }
+            depth == 0
+        })
+    }
+
     /// Whether an identifier has non-ASCII characters in a character set other than UTF-8.
     pub fn has_encoded_names(&self) -> bool {
         !self.mode.utf8_names

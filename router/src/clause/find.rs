@@ -95,10 +95,7 @@ pub(crate) fn find(
 /// not belong to the table.
 fn of_column(tokens: &Tokens<'_>, first: usize, index: usize) -> bool {
     let starts = index == first || tokens.kind(index - 1) == Some(TokenKind::Comma);
-    starts
-        && ["ADD", "MODIFY", "CHANGE", "ALTER", "DROP", "RENAME"]
-            .iter()
-            .any(|word| tokens.is_keyword(index, word))
+    starts && tokens.is_any_keyword(index, &["ADD", "MODIFY", "CHANGE", "ALTER", "DROP", "RENAME"])
 }
 
 /// Parses the clause in a table comment, from `shardline:` up to a semicolon.
@@ -113,9 +110,20 @@ fn of_comment(text: &str, database: &str) -> Result<Option<ShardingClause>, Refu
 fn is_option_value(tokens: &Tokens<'_>, index: usize) -> bool {
     let Some(before) = index.checked_sub(1) else { return false };
     tokens.kind(before) == Some(TokenKind::Equal)
-        || ["ENGINE", "TYPE", "CHARSET", "SET", "COLLATE", "TABLESPACE", "TO", "LIKE", "ROW_FORMAT"]
-            .iter()
-            .any(|option| tokens.is_keyword(before, option))
+        || tokens.is_any_keyword(
+            before,
+            &[
+                "ENGINE",
+                "TYPE",
+                "CHARSET",
+                "SET",
+                "COLLATE",
+                "TABLESPACE",
+                "TO",
+                "LIKE",
+                "ROW_FORMAT",
+            ],
+        )
 }
 
 /// Returns the clause's span, extended over the preceding comma or else the following one.

@@ -44,13 +44,12 @@ pub fn of_create(create: &str) -> Option<String> {
 /// Replaces the aliases of a SELECT, so that the view stays updatable. None if it may refer to one.
 fn with_column_names(select: &str, names: &[&[u8]]) -> Option<String> {
     let tokens = Lexer::tokenize(select.as_bytes(), SqlMode::default()).ok()?;
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
     let is = |at: usize, kind: TokenKind| tokens.kind(at) == Some(kind);
 
     let (mut aliases, mut depth) = (Vec::new(), 0);
     for at in (1..tokens.len()).take_while(|_| tokens.is_keyword(0, "SELECT")) {
         depth += i32::from(is(at, TokenKind::LeftParen)) - i32::from(is(at, TokenKind::RightParen));
-        if depth == 0 && is_any(at, &["FROM", "UNION", "EXCEPT", "INTERSECT"]) {
+        if depth == 0 && tokens.is_any_keyword(at, &["FROM", "UNION", "EXCEPT", "INTERSECT"]) {
             break;
         }
         aliases.extend((depth == 0 && tokens.is_keyword(at - 1, "AS")).then_some(at));
@@ -58,8 +57,8 @@ fn with_column_names(select: &str, names: &[&[u8]]) -> Option<String> {
     let last = *aliases.last().filter(|_| aliases.len() == names.len())?;
 
     // A server qualifies columns, so an alias is a name that stands alone, in the list or after the tables.
-    let clauses =
-        (last..tokens.len()).find(|at| is_any(*at, &["GROUP", "HAVING", "ORDER", "WINDOW"]));
+    let clauses = (last..tokens.len())
+        .find(|at| tokens.is_any_keyword(*at, &["GROUP", "HAVING", "ORDER", "WINDOW"]));
     let fold = |name: &[u8]| String::from_utf8_lossy(name).to_lowercase();
     let is_reference = |at: usize| {
         let mut all = aliases.iter().map(|it| tokens.text(*it)).chain(names.iter().copied());

@@ -43,7 +43,7 @@ impl PrivilegeCollector<'_> {
                 self.of_text(tokens.sql.get(query.clone()).unwrap_or_default())?;
             }
             DdlKind::AlterTable { table, renamed } => {
-                let index = ["CREATE", "DROP"].iter().any(|verb| tokens.is_keyword(0, verb));
+                let index = tokens.is_any_keyword(0, &["CREATE", "DROP"]);
                 self.named(table, if index { Privileges::INDEX } else { Privileges::ALTER });
                 if let Some(renamed) = renamed {
                     self.named(table, moved);
@@ -82,9 +82,7 @@ impl PrivilegeCollector<'_> {
                     self.add(PrivilegeRequirement::Definer { account: old.account.clone() });
                 }
                 let query = (0..tokens.len()).find(|index| {
-                    ["SELECT", "WITH", "VALUES", "TABLE"]
-                        .iter()
-                        .any(|word| tokens.is_keyword(*index, word))
+                    tokens.is_any_keyword(*index, &["SELECT", "WITH", "VALUES", "TABLE"])
                 });
                 let first = self.needs.len();
                 self.of_text(tokens_from(tokens, query.unwrap_or(tokens.len())))?;
@@ -165,10 +163,9 @@ impl PrivilegeCollector<'_> {
     /// The session checks the statements that define no event.
     pub(super) fn of_event(&mut self, tokens: &Tokens<'_>) {
         self.add(PrivilegeRequirement::BackendRole);
-        let defines = ["CREATE", "ALTER", "DROP"].iter().any(|verb| tokens.is_keyword(0, verb));
+        let defines = tokens.is_any_keyword(0, &["CREATE", "ALTER", "DROP"]);
         let Some(kind) = object_keyword(tokens, 0).filter(|_| defines) else { return };
-        let is_condition =
-            |at: &usize| ["IF", "NOT", "EXISTS"].iter().any(|word| tokens.is_keyword(*at, word));
+        let is_condition = |at: &usize| tokens.is_any_keyword(*at, &["IF", "NOT", "EXISTS"]);
         let Some(at) = (kind + 1..tokens.len()).find(|at| !is_condition(at)) else { return };
         let database = match tokens.kind(at + 1) {
             Some(TokenKind::Dot) => tokens.identifier(at).map(String::from),

@@ -71,9 +71,7 @@ fn role(tokens: &Tokens<'_>, behind: usize) -> OperationRole {
     match tokens.kind(behind) {
         Some(TokenKind::Dot) => OperationRole::Qualifier,
         Some(TokenKind::QuotedIdentifier) => OperationRole::Named,
-        Some(TokenKind::Word) if NO_NAMES.iter().any(|word| tokens.is_keyword(behind, word)) => {
-            OperationRole::Plain
-        }
+        Some(TokenKind::Word) if tokens.is_any_keyword(behind, &NO_NAMES) => OperationRole::Plain,
         Some(TokenKind::Word) => OperationRole::Named,
         Some(_) | None => OperationRole::Plain,
     }

@@ -55,7 +55,7 @@ pub(super) fn is(tokens: &Tokens<'_>) -> bool {
 
 /// Whether the statement is about an event.
 pub(super) fn is_event(tokens: &Tokens<'_>) -> bool {
-    ["CREATE", "ALTER", "DROP", "RUN"].iter().any(|verb| tokens.is_keyword(0, verb))
+    tokens.is_any_keyword(0, &["CREATE", "ALTER", "DROP", "RUN"])
         && object_keyword(tokens, 0).is_some_and(|at| tokens.is_keyword(at, "EVENT"))
 }
 
@@ -125,7 +125,7 @@ fn end_of_statement(tokens: &Tokens<'_>, first: usize) -> usize {
 /// Whether a CREATE or ALTER defines a stored program.
 fn creates_program(tokens: &Tokens<'_>, first: usize) -> bool {
     let kind = object_keyword(tokens, first);
-    kind.is_some_and(|at| PROGRAMS.iter().any(|word| tokens.is_keyword(at, word)))
+    kind.is_some_and(|at| tokens.is_any_keyword(at, &PROGRAMS))
 }
 
 /// Finds the object type keyword of a CREATE or ALTER that defines a view or a stored program.
@@ -182,14 +182,13 @@ pub(crate) fn is_block(tokens: &Tokens<'_>) -> bool {
 /// Whether the text is a compound statement outside a stored program.
 fn is_compound(tokens: &Tokens<'_>) -> bool {
     let block = ["BEGIN", "NOT", "ATOMIC"];
-    COMPOUND.iter().any(|word| tokens.is_keyword(0, word))
+    tokens.is_any_keyword(0, &COMPOUND)
         || (0..).zip(block).all(|(index, word)| tokens.is_keyword(index, word))
 }
 
 /// Whether the text is a compound statement, SIGNAL, RESIGNAL or GET DIAGNOSTICS outside a program.
 pub(super) fn is_program(tokens: &Tokens<'_>) -> bool {
-    is_compound(tokens)
-        || ["SIGNAL", "RESIGNAL", "GET"].iter().any(|word| tokens.is_keyword(0, word))
+    is_compound(tokens) || tokens.is_any_keyword(0, &["SIGNAL", "RESIGNAL", "GET"])
 }
 
 pub(super) fn recognise(

@@ -199,7 +199,7 @@ fn assigned(tokens: &Tokens<'_>) -> Vec<String> {
         index.checked_sub(1).is_some_and(|before| {
             (tokens.kind(before) == Some(TokenKind::Comma)
                 && matches!(tokens.kind(index + 3), Some(TokenKind::Equal | TokenKind::Assign)))
-                || ["SET", "INTO"].iter().any(|word| tokens.is_keyword(before, word))
+                || tokens.is_any_keyword(before, &["SET", "INTO"])
         })
     };
     let columns = (0..tokens.len()).filter(|index| is_new(*index) && begins(*index));

@@ -274,7 +274,7 @@ impl<'c> Analysis<'c> {
         TriggerStep {
             position,
             needs_proxy: !is_native,
-            only_appends: false,
+            reach: super::Reach::Anything,
             writes: body.writes,
             tables: body.tables,
         }

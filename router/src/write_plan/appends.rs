@@ -1,38 +1,20 @@
-//! Recognizes a trigger that does nothing but append rows to other tables, as an audit trigger does.
-//! Nothing that it reads changes while it runs, so its INSERT statements can be joined and run later.
+//! Joins the INSERT statements of a trigger that [only appends](super::Reach::Appends).
 
 use crate::{
-    function_names,
     lexer::{SqlMode, TokenKind},
     parse::Pieces,
     planner::insert::syntax,
-    procedure::{self, Instruction, Part, SqlTemplate},
-    write_statement::{Sql, find, has_side_effects, text},
+    write_statement::{Sql, find, text},
 };
-use shardline_model::catalog::{Catalog, Table};
 
-/// The words of expressions that read tables, or what an earlier statement has left in the session.
-const READING_WORDS: [&str; 11] = [
-    "SELECT",
-    "TABLE",
-    "LAST_INSERT_ID",
-    "ROW_COUNT",
-    "FOUND_ROWS",
-    "LASTVAL",
-    "PREVIOUS",
-    "CURRVAL",
-    "RELEASE_LOCK",
-    "RELEASE_ALL_LOCKS",
-    "SYSDATE",
-];
 /// A joined statement takes no further row beyond this length.
 const STATEMENT_BYTES_MAX: usize = 256 << 10;
 
 /// A plain `INSERT .. VALUES` or `INSERT .. SET`.
 #[derive(Debug, PartialEq, Eq)]
-struct Append {
-    database: Option<String>,
-    table: String,
+pub(super) struct Append {
+    pub(super) database: Option<String>,
+    pub(super) table: String,
     /// The statement up to and including `VALUES`.
     head: Sql,
     /// The rows, each in parentheses.
@@ -40,7 +22,7 @@ struct Append {
 }
 
 impl Append {
-    fn of(pieces: &Pieces<'_>) -> Option<Self> {
+    pub(super) fn of(pieces: &Pieces<'_>) -> Option<Self> {
         let end = (0..pieces.len()).rfind(|at| !pieces.is(*at, TokenKind::Semicolon))? + 1;
         let has_word = |word: &&str| find(pieces, 1..end, &[word]).is_some();
         let others = ["IGNORE", "DELAYED", "ON", "AS", "RETURNING", "SELECT"];
@@ -98,69 +80,6 @@ impl AppendedRows {
     pub fn into_statements(self) -> impl Iterator<Item = Sql> {
         self.0.into_iter().map(|it| [it.head, it.rows].concat())
     }
-}
-
-/// Whether a table's trigger only computes values from its row, signals, and appends rows to base tables.
-pub(super) fn only_appends(
-    table: &Table,
-    position: usize,
-    server: SqlMode,
-    catalog: &Catalog,
-) -> bool {
-    let (trigger, database) = (&table.triggers()[position], table.database.as_str());
-    let mode = SqlMode {
-        utf8: true,
-        utf8_names: true,
-        ..server.changed_to(&trigger.sql_mode).unwrap_or(server)
-    };
-    let Ok(program) = procedure::read(format!("PROCEDURE p() {}", trigger.body).as_bytes(), mode)
-    else {
-        return false;
-    };
-    let is_pure = |template: &SqlTemplate| {
-        let sql = with_nulls(template);
-        let calls_function = function_names::calls(&sql, mode).iter().any(|(qualifier, call)| {
-            catalog.function(qualifier.as_deref().unwrap_or(database), &call.name).is_some()
-        });
-        Pieces::of(&sql, mode).is_ok_and(|pieces| {
-            let reads = |at| {
-                pieces.is_any_word(at, &READING_WORDS) || pieces.is(at, TokenKind::SystemVariable)
-            };
-            !calls_function && !has_side_effects(&pieces) && !(0..pieces.len()).any(reads)
-        })
-    };
-    let is_append = |template: &SqlTemplate| {
-        let append = Pieces::of(&with_nulls(template), mode).ok().as_ref().and_then(Append::of);
-        let table = append
-            .and_then(|it| catalog.table(it.database.as_deref().unwrap_or(database), &it.table));
-        table.is_some_and(|it| !it.is_view())
-    };
-
-    program.code.iter().all(|instruction| match instruction {
-        Instruction::Run(statement) => is_append(statement) && is_pure(statement),
-        Instruction::Set { value, .. } | Instruction::Unless { condition: value, .. } => {
-            is_pure(value)
-        }
-        Instruction::Signal { message, number, .. } => message.iter().chain(number).all(is_pure),
-        Instruction::Enter { handlers, cursors, .. } => handlers.is_empty() && cursors.is_empty(),
-        Instruction::Jump { .. } | Instruction::Leave | Instruction::NoCase => true,
-        Instruction::Select { .. }
-        | Instruction::Handled
-        | Instruction::Open(_)
-        | Instruction::Fetch { .. }
-        | Instruction::FetchFields { .. }
-        | Instruction::Close(_)
-        | Instruction::Call { .. }
-        | Instruction::Diagnose(..) => false,
-    })
-}
-
-fn with_nulls(template: &SqlTemplate) -> Sql {
-    let parts = template.parts.iter().map(|part| match part {
-        Part::Sql(sql) => &sql[..],
-        Part::Value(..) => b" NULL ",
-    });
-    parts.flatten().copied().collect()
 }
 
 #[cfg(test)]

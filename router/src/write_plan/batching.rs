@@ -3,7 +3,7 @@
 //! Only a success must be the same as row by row. After any error, the proxy undoes the batch and
 //! repeats its rows one at a time.
 
-use super::{TableChange, TriggerStep, positions};
+use super::{Reach, TableChange, TriggerStep, positions};
 use crate::{
     function_names,
     lexer::{SqlMode, TokenKind},
@@ -37,7 +37,7 @@ pub enum Ordering {
     AssignedKey,
     /// The referential actions of one row can reach another.
     Actions,
-    /// The trigger with this name does more than append rows that nothing else uses.
+    /// The trigger with this name uses the session, or tables that other steps use.
     Trigger(String),
 }
 
@@ -144,7 +144,7 @@ fn assigns_key(change: &TableChange, catalog: &Catalog) -> bool {
     keys.iter().any(|at| change.columns.contains(at) || table.columns[*at].generated)
 }
 
-/// Whether a trigger's rows may be appended after those of the whole batch are written.
+/// Whether a trigger may fire for its rows once the whole batch is written.
 fn is_deferrable(trigger: &TriggerStep, change: &TableChange, catalog: &Catalog) -> bool {
     let table = &change.table;
     // The new row does not exist yet, so each of its values would need a query.
@@ -161,17 +161,24 @@ fn is_deferrable(trigger: &TriggerStep, change: &TableChange, catalog: &Catalog)
                 || !(changed.contains(&parent.id)
                     || trigger.tables.iter().any(|it| it.id == parent.id))
         };
-        !changed.contains(&target.id)
-            && !target.triggers().iter().any(|it| it.event == RowEvent::Insert)
+        let is_only_read = trigger.reach == Reach::Tables && !trigger.writes;
+        let has_effects = match trigger.reach {
+            Reach::Appends => target.triggers().iter().any(|it| it.event == RowEvent::Insert),
+            _ => !target.triggers().is_empty() || !catalog.children_of(target).is_empty(),
+        };
+        let may_be_written = !has_effects
             && !target.columns.iter().flat_map(|it| &it.default).any(|it| it.contains("nextval("))
             && target
                 .foreign_keys()
                 .iter()
                 .filter_map(|key| catalog.parent_of(key))
                 .all(|it| is_steady(it))
-            && !table.foreign_keys().iter().any(|key| key.references(target))
+            && !table.foreign_keys().iter().any(|key| key.references(target));
+        !changed.contains(&target.id) && !target.is_view() && (is_only_read || may_be_written)
     };
-    trigger.only_appends && !needs_new_row && trigger.tables.iter().all(|it| is_apart(it))
+    trigger.reach != Reach::Anything
+        && !needs_new_row
+        && trigger.tables.iter().all(|it| is_apart(it))
 }
 
 fn add_changed_tables(change: &TableChange, tables: &mut BTreeSet<TableId>) {

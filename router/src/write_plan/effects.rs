@@ -110,13 +110,15 @@ fn of_statement(
 
 fn inserts_without_columns(sql: &[u8], mode: SqlMode) -> bool {
     let Ok(tokens) = Lexer::tokenize(sql, mode) else { return false };
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
     let sources = ["VALUES", "VALUE", "SELECT", "WITH"];
-    let is_list =
-        |at: usize| tokens.kind(at) == Some(TokenKind::LeftParen) && !is_any(at + 1, &sources);
-    let first =
-        (1..tokens.len()).find(|at| is_any(*at, &sources) || is_any(*at, &["SET"]) || is_list(*at));
-    is_any(0, &["INSERT", "REPLACE"]) && first.is_some_and(|at| is_any(at, &sources[..2]))
+    let is_list = |at: usize| {
+        tokens.kind(at) == Some(TokenKind::LeftParen) && !tokens.is_any_keyword(at + 1, &sources)
+    };
+    let first = (1..tokens.len()).find(|at| {
+        tokens.is_any_keyword(*at, &sources) || tokens.is_any_keyword(*at, &["SET"]) || is_list(*at)
+    });
+    tokens.is_any_keyword(0, &["INSERT", "REPLACE"])
+        && first.is_some_and(|at| tokens.is_any_keyword(at, &sources[..2]))
 }
 
 /// Whether it is an upsert with RETURNING whose duplicate may be on another shard. During a move that

@@ -79,7 +79,7 @@ impl TriggerStep {
         let mut names = Vec::from_iter(self.tables.iter().map(|it| name(it)));
         names.sort();
         names.dedup();
-        match (self.only_appends, self.writes) {
+        match (self.reach == super::Reach::Appends, self.writes) {
             _ if names.is_empty() => Ok(()),
             (true, _) => write!(f, ": appends to {}", names.join(", ")),
             (false, true) => write!(f, ": may write {}", names.join(", ")),

@@ -134,23 +134,23 @@ impl Statement<'_> {
     /// `[SET ..] WHERE key = NEW.key [AND ..]`.
     fn selects_key(&self) -> bool {
         let (tokens, (outer, end)) = (self.rest.tokens, self.outer());
-        let is_any =
-            |at: usize, words: &[&str]| words.iter().any(|word| tokens.is_keyword(at, word));
-        let Some(place) = outer.iter().position(|at| is_any(*at, &["WHERE"])) else { return false };
+        let Some(place) = outer.iter().position(|at| tokens.is_any_keyword(*at, &["WHERE"])) else {
+            return false;
+        };
         let condition = &outer[place..];
         let is_equal = |(key, own): &(&str, &str)| {
             condition.iter().any(|at| {
-                is_any(*at, &["WHERE", "AND"])
+                tokens.is_any_keyword(*at, &["WHERE", "AND"])
                     && self.is_name(at + 1, key)
                     && tokens.kind(at + 2) == Some(TokenKind::Equal)
                     && self.is_row_value(at + 3, own)
-                    && (at + 6 == end || is_any(at + 6, &AFTER_CONJUNCT))
+                    && (at + 6 == end || tokens.is_any_keyword(at + 6, &AFTER_CONJUNCT))
             })
         };
         !self.names_key(self.rest.index..outer[place])
-            && !condition
-                .iter()
-                .any(|at| is_any(*at, &NOT_CONJUNCTIONS) || tokens.text(*at) == b"||")
+            && !condition.iter().any(|at| {
+                tokens.is_any_keyword(*at, &NOT_CONJUNCTIONS) || tokens.text(*at) == b"||"
+            })
             && self.keys.iter().all(is_equal)
     }
 }

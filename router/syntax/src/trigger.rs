@@ -16,7 +16,7 @@ pub fn missing_columns(text: &str, sql_mode: &str, table: &ShownTable<'_>) -> BT
             && tokens.kind(at + 1) == Some(TokenKind::Dot)
             // A database may have such a name too.
             && !matches!(tokens.kind(at + 3), Some(TokenKind::Dot | TokenKind::LeftParen))
-            && !["INTO", "JOIN", "UPDATE"].iter().any(|word| tokens.is_keyword(at - 1, word))
+            && !tokens.is_any_keyword(at - 1, &["INTO", "JOIN", "UPDATE"])
     };
     let named = (1..tokens.len()).filter(is_row).filter_map(|at| tokens.identifier(at + 2));
     named

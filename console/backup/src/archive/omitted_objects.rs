@@ -106,8 +106,7 @@ impl OmittedObjects {
         if kind == "PACKAGE" && tokens.is_keyword(at + 1, "BODY") {
             (kind, at) = (kind + " BODY", at + 1);
         }
-        let is_condition =
-            |at: &usize| ["IF", "NOT", "EXISTS"].iter().any(|word| tokens.is_keyword(*at, word));
+        let is_condition = |at: &usize| tokens.is_any_keyword(*at, &["IF", "NOT", "EXISTS"]);
         let first = (at + 1..tokens.len()).find(|at| !is_condition(at))?;
         let last = if tokens.text(first + 1) == b"." { first + 2 } else { first };
 

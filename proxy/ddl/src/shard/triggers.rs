@@ -1,7 +1,8 @@
 //! The triggers that only the servers have, because the catalog does not record them.
 
-use crate::{Cluster, information_schema::TextRow, memo::SchemaVersion, shard::definition::texts};
+use crate::{Cluster, information_schema::TextRow, shard::definition::texts};
 use shardline_error::SqlError;
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{catalog::Catalog, id::ShardId};
 use shardline_router::{
     call_dependencies, lexer::SqlMode, plan::TableName, reserved::ROW_BY_ROW, utf8_literal,

@@ -292,10 +292,8 @@ pub(super) async fn dry_run_view<E: DdlExecutor>(
         exec.on_shard(shard, create.as_bytes()).await?;
         let definition = super::read_definition(exec, shard, &copy).await?;
         // An empty sql_mode gives the quoting and escaping that the parser expects.
-        let no_mode = SqlLiteral::text(b"", None);
-        let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
-        let unmoded = exec.state_mut().set_variable("sql_mode", no_mode);
-        unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
+        let no_mode = SqlLiteral::text(b"", None)?;
+        exec.state_mut().set_variable("sql_mode", no_mode)?;
         // MariaDB resolves the view's expressions, which needs the collation that it was created with.
         let names = exec.state().names().in_utf8();
         exec.state_mut().set_names(names);
@@ -383,8 +381,7 @@ pub(super) async fn in_own_schema<E: DdlExecutor, T>(
 ) -> Result<T, Failure> {
     // The tables that the foreign keys reference do not exist in this schema.
     let own = exec.state().clone();
-    let unchecked = exec.state_mut().set_variable("foreign_key_checks", SqlLiteral::integer(0));
-    unchecked.map_err(|error| SqlError::internal(error.to_string()))?;
+    exec.state_mut().set_variable("foreign_key_checks", SqlLiteral::integer(0))?;
     // MariaDB fails CREATE TABLE .. LIKE with this setting.
     exec.state_mut().set_variable_default("sql_if_exists");
     let names: Vec<String> = copies.iter().map(|copy| crate::spec::full_name(copy)).collect();
@@ -440,13 +437,10 @@ pub(super) async fn make_copy(
     let signed =
         ShownTable::parse(&text).subtracts_unsigned().then_some(",NO_UNSIGNED_SUBTRACTION");
     let mode = format!("ALLOW_INVALID_DATES{}", signed.unwrap_or_default());
-    let no_mode = SqlLiteral::text(mode.as_bytes(), None);
-    let no_mode = no_mode.map_err(|error| SqlError::internal(error.to_string()))?;
-    let unmoded = exec.state_mut().set_variable("sql_mode", no_mode);
-    unmoded.map_err(|error| SqlError::internal(error.to_string()))?;
+    let no_mode = SqlLiteral::text(mode.as_bytes(), None)?;
+    exec.state_mut().set_variable("sql_mode", no_mode)?;
     if exec.mode().is_mariadb() {
-        let lenient = exec.state_mut().set_variable("innodb_strict_mode", SqlLiteral::integer(0));
-        lenient.map_err(|error| SqlError::internal(error.to_string()))?;
+        exec.state_mut().set_variable("innodb_strict_mode", SqlLiteral::integer(0))?;
     }
     exec.state_mut().set_names(shardline_backend::state::Names::utf8mb4());
     let made = run_ddl(exec, shard, &create).await;
@@ -519,10 +513,8 @@ pub(super) async fn definition_text(
     let sql = format!("SHOW CREATE TABLE {}", crate::spec::full_name(table));
     // The session's mode may change the quotes, or omit options.
     let own = exec.state().clone();
-    let mode = SqlLiteral::text(b"", None);
-    let mode = mode.map_err(|error| SqlError::internal(error.to_string()))?;
-    let set = exec.state_mut().set_variable("sql_mode", mode);
-    set.map_err(|error| SqlError::internal(error.to_string()))?;
+    let mode = SqlLiteral::text(b"", None)?;
+    exec.state_mut().set_variable("sql_mode", mode)?;
     let shown = exec.query_shard(shard, &sql).await;
     *exec.state_mut() = own;
     let rows = crate::shard::definition::texts(shown?);

@@ -208,8 +208,7 @@ async fn register_one(
     for (variable, value) in
         [("foreign_key_checks", "0"), ("sql_mode", "'NO_ENGINE_SUBSTITUTION,ALLOW_INVALID_DATES'")]
     {
-        let set = state.set_variable(variable, SqlLiteral::from_trusted(value));
-        set.map_err(|error| SqlError::internal(error.to_string()))?;
+        state.set_variable(variable, SqlLiteral::from_trusted(value))?;
     }
     admin::make(cluster, &state, wanted, |catalog| catalog.table(database, table).is_some())
         .await?;

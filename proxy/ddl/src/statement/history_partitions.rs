@@ -22,9 +22,9 @@ pub(super) async fn check_shards_agree(
     if mentions.is_empty() {
         return Ok(());
     }
-    let takes_rows = mentions.iter().any(|at| {
-        ["CONVERT", "DROP", "EXCHANGE", "TRUNCATE"].iter().any(|it| tokens.is_keyword(at - 1, it))
-    });
+    let takes_rows = mentions
+        .iter()
+        .any(|at| tokens.is_any_keyword(at - 1, &["CONVERT", "DROP", "EXCHANGE", "TRUNCATE"]));
     let text = dry_run::definition_text(exec, first_shard(catalog)?, names.0).await?;
     let shown = ShownTable::parse(&text);
     if takes_rows

@@ -81,7 +81,7 @@ async fn make(cluster: &Arc<Cluster>, wanted: SchemaChangeSpec) -> Result<(), Sq
     let mut state = SessionState::new(Names::utf8mb4(), None);
     // The table may have been created in a lenient SQL mode.
     let mode = SqlLiteral::from_trusted("'ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO'");
-    state.set_variable("sql_mode", mode).map_err(|error| SqlError::internal(error.to_string()))?;
+    state.set_variable("sql_mode", mode)?;
     admin::make(cluster, &state, wanted, |_| false).await
 }
 
@@ -131,7 +131,7 @@ pub(super) async fn rebuild_state(
     let mut state = SessionState::new(Names::utf8mb4(), None);
     let mut set = |name, value: &str| {
         let value = SqlLiteral::from_trusted(&quote_string(value));
-        state.set_variable(name, value).map_err(|error| SqlError::internal(error.to_string()))
+        state.set_variable(name, value)
     };
     set("sql_mode", "STRICT_ALL_TABLES,ALLOW_INVALID_DATES,NO_AUTO_VALUE_ON_ZERO")?;
     let (table, text) = definition_text(cluster, name).await?;

@@ -177,6 +177,15 @@ impl Value {
         }
     }
 
+    /// Whether the column's character set may lack one of its characters.
+    pub fn may_exceed_charset(&self, column: &Column) -> bool {
+        let (Self::Text(text), Some(collation)) = (self, &column.collation) else { return false };
+        let name = collation.split('_').next().unwrap_or_default();
+        let has_one_plane = ["utf8", "utf8mb3", "ucs2"].contains(&name);
+        (has_one_plane && text.chars().any(|it| it.len_utf16() > 1))
+            || charset::encode(name, text).is_none()
+    }
+
     /// Returns the value that the column stores for this one; `None` if only a server can tell.
     pub fn stored_in(&self, column: &Column) -> Option<Self> {
         let text = match self {

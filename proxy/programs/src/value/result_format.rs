@@ -1,7 +1,10 @@
 //! Chooses how to read a query's result so that no value is rounded or converted.
 
 use super::{DataType, charset};
+use shardline_backend::state::{Names, SessionState};
+use shardline_error::SqlError;
 use shardline_model::catalog::Catalog;
+use shardline_results::answer::Protocol;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind};
 
 /// The types and functions that may give a floating-point number whose text has fewer digits.
@@ -20,6 +23,19 @@ pub struct ResultFormat {
 impl ResultFormat {
     /// The format that is exact for every query.
     pub const EXACT: Self = Self { is_binary: true, keeps_charsets: true };
+
+    /// The protocol of its rows.
+    pub fn protocol(self) -> Protocol {
+        if self.is_binary { Protocol::Binary } else { Protocol::Text }
+    }
+
+    /// Sets `character_set_results` for this format. Returns the character sets to restore.
+    pub fn apply(self, state: &mut SessionState) -> Result<Names, SqlError> {
+        let names = state.names().clone();
+        let results = (!self.keeps_charsets).then_some("utf8mb4");
+        state.set_names(Names::new(names.client(), results, names.collation())?);
+        Ok(names)
+    }
 
     /// Returns the format for all types, character sets and tables that `sql` may name.
     pub fn of(sql: &[u8], catalog: &Catalog, mode: SqlMode) -> Self {

@@ -48,7 +48,7 @@ impl Executor {
 
     /// Returns the session state without its transaction-related settings.
     pub(crate) fn state_without_transaction(&self) -> SessionState {
-        let mut state = self.state.clone();
+        let mut state = self.state().clone();
         if state.variable("autocommit").is_some() {
             state.set_variable_default("autocommit");
         }
@@ -107,7 +107,7 @@ impl Executor {
             let is_killed = end.error.is_some_and(|(code, _)| code == er::QUERY_INTERRUPTED);
             match self.registration.kill.reason().filter(|_| is_killed) {
                 Some(reason) => self.client.queue_error(&reason),
-                None => self.client.connection.queue_packet(payload),
+                None => self.client.connection().queue_packet(payload),
             }
             return Ok(());
         }
@@ -123,8 +123,8 @@ impl Executor {
         ok.last_insert_id = end.last_insert_id;
         ok.warnings = ok.warnings.saturating_add(self.diagnostics.has(er::TABLE_COPIED).into());
         ok.warnings = ok.warnings.saturating_add(self.governed.warnings().len() as u16);
-        let capabilities = self.client.capabilities;
-        self.client.connection.queue_with(|out| match rows {
+        let capabilities = self.client.capabilities();
+        self.client.connection().queue_with(|out| match rows {
             true => response::encode_rows_end(&ok, capabilities, out),
             false => ok.encode(capabilities, out),
         });

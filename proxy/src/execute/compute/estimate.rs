@@ -2,8 +2,8 @@
 
 use crate::execute::Executor;
 use shardline_backend::TextLimits;
-use shardline_ddl::memo::SchemaVersion;
 use shardline_error::failure::Failure;
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::id::ShardId;
 use shardline_router::{
     compute::fetch_order::{FetchOrder, MANY_ROWS},

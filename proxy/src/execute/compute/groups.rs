@@ -6,7 +6,7 @@ use super::{
 };
 use crate::execute::Executor;
 use shardline_backend::state::{Names, SessionState, StateError};
-use shardline_error::{SqlError, failure::Failure};
+use shardline_error::failure::Failure;
 use shardline_results::answer::Protocol;
 use shardline_router::plan::{ColumnCodec, DERIVED_TABLE, Fetch, FetchColumn, MergedGroupsTable};
 use shardline_wire::{
@@ -27,11 +27,10 @@ impl Executor {
         let state = self.state_without_transaction();
         scratch.create_groups_table(groups, &state).await?;
         // Fetch in utf8mb4, so that no character is lost to the client's result charset.
-        let shown = self.state.clone();
-        self.state
-            .set_names(all_shown(&shown).map_err(|error| SqlError::internal(error.to_string()))?);
+        let shown = self.state().clone();
+        self.state_mut().set_names(all_shown(&shown)?);
         let fetched = self.fetch_groups(groups, scratch).await;
-        self.state.set_names(shown.names().clone());
+        self.state_mut().set_names(shown.names().clone());
         fetched
     }
 

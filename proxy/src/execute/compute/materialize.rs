@@ -1,14 +1,13 @@
 //! Creates a plan's temporary tables and fetches their rows, in the order that [`FetchOrder`] picks.
 
 use super::{fill::LoadTarget, scratch::ComputeConnection};
-use crate::{
-    cluster::memos::DefinitionRow,
-    execute::{Executor, relay::ColumnOverrides},
-};
+use crate::execute::{Executor, relay::ColumnOverrides};
 use shardline_backend::TextLimits;
-use shardline_ddl::{memo::SchemaVersion, spec::full_name};
+use shardline_ddl::spec::full_name;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::id::ShardId;
+use shardline_programs::cache::DefinitionRow;
 use shardline_router::{
     FunctionDefinition,
     compute::{
@@ -92,7 +91,7 @@ impl Executor {
             shown = self.fill_groups(groups, scratch).await?;
         }
         self.finish_filling(scratch).await?;
-        scratch.derive(plan, &self.state_without_transaction(), self.mode).await?;
+        scratch.derive(plan, &self.state_without_transaction(), self.mode()).await?;
         Ok(shown)
     }
 
@@ -102,13 +101,16 @@ impl Executor {
         for name in plan.calls.iter().map(|call| &call.function).collect::<BTreeSet<_>>() {
             let row = self.function_definition(name, shard).await?;
             let text = |column: usize| std::str::from_utf8(row.get(column)?.as_deref()?).ok();
-            let mut mode = self.mode.changed_to(text(1)?).ok()?;
+            let mut mode = self.mode().changed_to(text(1)?).ok()?;
             (mode.utf8, mode.utf8_names) = (true, true);
             let (create, database_collation) = (text(2)?.into(), text(5)?.to_owned());
             definitions.insert(name, FunctionDefinition { create, mode, database_collation });
         }
-        let catalog =
-            self.in_use.as_ref().filter(|it| !definitions.is_empty() && it.under.is_none())?;
+        let catalog = self
+            .running
+            .catalog
+            .as_ref()
+            .filter(|it| !definitions.is_empty() && it.under.is_none())?;
         Some(Compute {
             fetches: narrow_function_reads(plan, &definitions, catalog)?,
             ..plan.clone()
@@ -118,14 +120,14 @@ impl Executor {
     /// Returns the row of SHOW CREATE FUNCTION.
     async fn function_definition(&self, name: &TableName, shard: ShardId) -> Option<DefinitionRow> {
         let (known, version) =
-            (&self.shared.memos.functions, SchemaVersion::of(self.in_use.as_ref()?));
+            (&self.shared.programs.functions, SchemaVersion::of(self.running.catalog.as_ref()?));
         if let Some(row) = known.get(version, name) {
             return Some(row);
         }
         let sql = format!("SHOW CREATE FUNCTION {}", full_name(name));
         let row = self.shared.distributed.control.query(shard, &sql).await.ok()?.rows.pop()?;
         let text = |column: usize| std::str::from_utf8(row.get(column)?.as_deref()?).ok();
-        let mode = self.mode.changed_to(text(1)?).ok()?;
+        let mode = self.mode().changed_to(text(1)?).ok()?;
         if shardline_router::stored_text::may_be_damaged(text(2)?.as_bytes(), text(3)?, mode) {
             return None;
         }
@@ -256,7 +258,7 @@ impl Executor {
             return Err(SqlError::interrupted().into());
         }
         let found = scratch.unless_rejected(result)?.map(|result| !result.rows.is_empty());
-        scratch.prepare_to_fill(plan, &self.state)?;
+        scratch.prepare_to_fill(plan, self.state())?;
         Ok(found)
     }
 }

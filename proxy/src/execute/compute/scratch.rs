@@ -5,7 +5,7 @@ use super::table_set::TableSet;
 use crate::{cluster::context::Shared, execute::outgoing::Outgoing};
 use shardline_backend::{
     BackendError, KeptTables, PooledConnection, StatementBatch, TextLimits, TextResult,
-    state::{Names, SessionState, SqlLiteral, StateError},
+    state::{Names, SessionState, SqlLiteral},
 };
 use shardline_ddl::spec::full_name;
 use shardline_error::{
@@ -265,7 +265,7 @@ impl ComputeConnection {
             settings.push(("check_constraint_checks", off()));
         }
         for (name, value) in settings {
-            state.set_variable(name, value).map_err(unset)?;
+            state.set_variable(name, value)?;
         }
         Ok(state)
     }
@@ -373,12 +373,8 @@ fn load_sql(fetch: &Fetch) -> String {
     )
 }
 
-pub(super) fn unset(error: StateError) -> SqlError {
-    SqlError::internal(error.to_string())
-}
-
 fn text(value: &str) -> Result<SqlLiteral, SqlError> {
-    SqlLiteral::text(value.as_bytes(), None).map_err(|error| SqlError::internal(error.to_string()))
+    Ok(SqlLiteral::text(value.as_bytes(), None)?)
 }
 
 pub(crate) fn unreadable() -> Failure {

@@ -2,7 +2,7 @@
 //! has kept. A table is created in its own round trips, so that no statement is ever sent to a real
 //! table in its place.
 
-use super::scratch::{ComputeConnection, unset};
+use super::scratch::ComputeConnection;
 use shardline_backend::{
     BackendError, TextLimits,
     state::{Names, SessionState},
@@ -245,7 +245,7 @@ impl ComputeConnection {
         let mut state = self.filling_state(true, session)?;
         // Timestamps arrive in the session's time zone.
         match session.variable("time_zone").cloned() {
-            Some(zone) => state.set_variable("time_zone", zone).map_err(unset)?,
+            Some(zone) => state.set_variable("time_zone", zone)?,
             None => state.set_variable_default("time_zone"),
         }
         self.defer_state(&state)
@@ -287,7 +287,7 @@ impl ComputeConnection {
             let names =
                 Names::new("utf8mb4", names.results(), own.as_deref().unwrap_or(names.collation()));
             let mut making = session.clone();
-            making.set_names(names.map_err(|error| SqlError::internal(error.to_string()))?);
+            making.set_names(names?);
             let select = with_plain_strings(select.as_bytes(), SqlMode { utf8: true, ..mode });
             // IGNORE: what is a warning in a query would be an error when storing its rows.
             let make = format!("CREATE TEMPORARY TABLE {} IGNORE AS ", full_name(view));

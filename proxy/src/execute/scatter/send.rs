@@ -27,7 +27,7 @@ impl Executor {
     ) -> Result<Sources, Failure> {
         // Outside a transaction, each shard releases its locks without waiting for the others.
         let in_order = self.transaction.is_transactional()
-            && (locks || self.transaction.reads_lock(self.state.is_serializable()));
+            && (locks || self.transaction.reads_lock(self.state().is_serializable()));
         let no_wait = self.begin_locking(in_order && parts.len() > 1);
         let in_order = in_order && !no_wait;
         let connections = self.connections_of(parts).await?;

@@ -7,8 +7,8 @@
 use super::batch::condition;
 use crate::execute::{Executor, compute::scratch::ComputeConnection};
 use shardline_backend::TextLimits;
-use shardline_ddl::memo::SchemaVersion;
 use shardline_error::failure::Failure;
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{id::ShardId, sql::quote_qualified};
 use shardline_router::{
     compute::keys::{any_of, in_rounds},
@@ -149,7 +149,8 @@ impl Executor {
         scratch: &mut ComputeConnection,
     ) -> Result<bool, Failure> {
         let known = &self.shared.memos.prefix_keys;
-        let version = self.in_use.as_deref().filter(|it| it.under.is_none()).map(SchemaVersion::of);
+        let version =
+            self.running.catalog.as_deref().filter(|it| it.under.is_none()).map(SchemaVersion::of);
         if let Some(has_one) = version.and_then(|version| known.get(version, &fetch.table)) {
             return Ok(has_one);
         }

@@ -132,7 +132,7 @@ impl Executor {
 
     /// The length of a range that has `count` ids of the session's series.
     fn span(&self, count: u64) -> u64 {
-        count.saturating_mul(self.values.id_series.map_or(1, |(step, _)| step))
+        count.saturating_mul(self.values().id_series.map_or(1, |(step, _)| step))
     }
 
     /// Runs the statement, and rolls it back.
@@ -179,8 +179,8 @@ impl Executor {
         let has_generated = !may_be_explicit
             || read_insert_id(&mut scratch.connection).await.map_err(|it| scratch.failure(it))?
                 != Some(0);
-        scratch.prepare_to_fill(&plan.compute, &self.state)?;
-        time_zone::enter(plan, scratch, &self.state)?;
+        scratch.prepare_to_fill(&plan.compute, self.state())?;
+        time_zone::enter(plan, scratch, self.state())?;
         let rows = scratch.query(&ids.count).await?.rows;
         let new = number(rows.first().and_then(|row| row.first())).ok_or_else(unreadable)?;
         let ended = scratch.connection.query_ok(b"ROLLBACK").await;

@@ -52,9 +52,9 @@ impl Executor {
         let mut writing = self.writing_state(outcomes.all(|one| takes_strictly(&one.columns)))?;
         if time_zone::matters(applying.plan) {
             Box::pin(time_zone::check_writable(applying.plan, scratch)).await?;
-            time_zone::adopt(&mut writing, &self.state)?;
+            time_zone::adopt(&mut writing, self.state())?;
         }
-        let own = std::mem::replace(&mut self.state, writing);
+        let own = std::mem::replace(self.state_mut(), writing);
         let applied = self.apply_steps(applying, scratch, affected).await;
         self.end_writing(own);
         applied
@@ -63,33 +63,28 @@ impl Executor {
     /// Switches to a state that stores values unchanged, and returns the previous state.
     pub(super) fn begin_writing(&mut self, strict: bool) -> Result<SessionState, Failure> {
         let writing = self.writing_state(strict)?;
-        Ok(std::mem::replace(&mut self.state, writing))
+        Ok(std::mem::replace(self.state_mut(), writing))
     }
 
     pub(super) fn end_writing(&mut self, own: SessionState) {
-        self.state = own;
+        *self.state_mut() = own;
     }
 
     /// Returns the session state, adjusted so that values are stored unchanged.
     fn writing_state(&self, strict: bool) -> Result<SessionState, Failure> {
-        let mut state = self.state.clone();
+        let mut state = self.state().clone();
         state.set_names(Names::utf8mb4());
         let text = |value: &str| SqlLiteral::text(value.as_bytes(), None);
-        let internal = |error: String| SqlError::internal(error);
         let mode = match strict {
             true => SQL_MODE,
             false => SQL_MODE.trim_start_matches("STRICT_ALL_TABLES,"),
         };
-        let mut settings = vec![
-            ("sql_mode", text(mode).map_err(|error| internal(error.to_string()))?),
-            ("time_zone", text("+00:00").map_err(|error| internal(error.to_string()))?),
-        ];
+        let mut settings = vec![("sql_mode", text(mode)?), ("time_zone", text("+00:00")?)];
         if state.variable("sql_safe_updates").is_some() {
             settings.push(("sql_safe_updates", SqlLiteral::integer(0)));
         }
         for (name, value) in settings {
-            let set = state.set_variable(name, value);
-            set.map_err(|error| internal(error.to_string()))?;
+            state.set_variable(name, value)?;
         }
         Ok(state)
     }
@@ -163,7 +158,7 @@ impl Executor {
         let opened = skip_columns(&mut scratch.connection).await;
         opened.map_err(|failure| scratch.failure(failure))?;
         let omits_old_values = outcome.recompute.is_some()
-            && self.mode.is_mariadb()
+            && self.mode().is_mariadb()
             && !self.is_temporary(&outcome.table);
         let mut batches = Batches::new();
         let (mut bytes, mut rows) = (0, 0);
@@ -271,12 +266,12 @@ impl Executor {
         let mut parts = Vec::with_capacity(batches.len());
         let mut removals: [Vec<ShardStatement>; 4] = Default::default();
         for (shard, batch) in batches {
-            self.written.note(shard, writing.note)?;
+            self.connections.written_mut().note(shard, writing.note)?;
             if batch.omits_old_values && !batch.keys.is_empty() {
                 let keys = String::from_utf8(batch.keys.clone()).ok();
-                self.written.add_replaced(
+                self.connections.written_mut().add_replaced(
                     shard,
-                    &ReplacedRows::new(outcome.table.clone(), keys, &self.state),
+                    &ReplacedRows::new(outcome.table.clone(), keys, self.variables.state()),
                 );
             }
             if batch.replaces {

@@ -71,16 +71,16 @@ pub(crate) struct QueuedPreamble {
 impl Executor {
     /// Returns the transaction's connection to the shard, or checks one out of the pool.
     pub(crate) async fn connection(&mut self, shard: ShardId) -> Result<PooledConnection, Failure> {
-        if let Some(held) = self.branches.take(shard) {
+        if let Some(held) = self.connections.branches.take(shard) {
             return Ok(held);
         }
-        if let Some(kept) = self.temporary.take(shard) {
+        if let Some(kept) = self.connections.temporary.take(shard) {
             return Ok(kept);
         }
-        if self.temporary.is_lost() {
+        if self.connections.temporary.is_lost() {
             return Err(self.temporary_lost(shard));
         }
-        if self.temporary.is_lent(shard) {
+        if self.connections.temporary.is_lent(shard) {
             let what =
                 "the statement needs the connection that holds its temporary tables twice at once";
             let instead = "store one part of the query in a temporary table first";
@@ -126,7 +126,7 @@ impl Executor {
             (Instant::now(), self.observed.enter(shardline_stats::Phase::Connection));
         let rank = match self.transaction.branches().as_slice() {
             [] => QueuePriority::Usual,
-            _ if self.branches.pass.strong_count() > 0 => QueuePriority::Pass,
+            _ if self.connections.branches.pass.strong_count() > 0 => QueuePriority::Pass,
             _ => QueuePriority::Holder,
         };
         let checkout = pools.checkout(shard, ConnRequest { rank, ..wanted });
@@ -144,12 +144,12 @@ impl Executor {
         shared.metrics.checkout_seconds.record(waiting.elapsed().as_secs_f64());
         self.observed.enter(phase);
         if let Some(pass) = taken.as_ref().ok().and_then(PooledConnection::pass) {
-            self.branches.pass = pass;
+            self.connections.branches.pass = pass;
         }
         let home = pools.home(shard);
         if taken.is_err() && home != shard {
             // The replica is unavailable: fall back to the primary.
-            self.seen.ask_primary();
+            self.connections.freshness().ask_primary();
             return Box::pin(self.checkout(home, wanted)).await;
         }
         taken.map_err(|error| match BackendFailure::from(error) {
@@ -170,7 +170,7 @@ impl Executor {
     ) -> Result<QueuedPreamble, BackendFailure> {
         self.begin_entry(connection)?;
         connection.expect(text).await?;
-        connection.queue_restore(&self.state)?;
+        connection.queue_restore(self.state())?;
         // An autocommit write cannot be rolled back, so it is sent only once the state is known to
         // be applied. After a BEGIN it can be pipelined.
         let undoable = self.transaction.is_explicit();
@@ -195,8 +195,8 @@ impl Executor {
         access: Access,
     ) -> SmallVec<Vec<u8>, 2> {
         let mut preamble = self.transaction.preamble(connection.shard());
-        if self.sources.has_locks() {
-            self.sources.keep_locks(
+        if self.connections.sources.has_locks() {
+            self.connections.sources.keep_locks(
                 connection.shard(),
                 &mut preamble,
                 self.transaction.autocommit(),
@@ -206,14 +206,14 @@ impl Executor {
             connection.note_characteristics();
         }
         if access.writes
-            && self.written.logs_time_zone
+            && self.connections.written.logs_time_zone
             && self.transaction.is_transactional()
             && connection.can_log_time_zone()
         {
             preamble.push(time_zone_log::CALL.into());
         }
         if let Some(triggers) = self.triggers_on(connection).filter(|_| access.writes) {
-            preamble.extend(triggers.before_write(self.values.last_insert_id).map(Vec::from));
+            preamble.extend(triggers.before_write(self.values().last_insert_id).map(Vec::from));
         }
         preamble
     }
@@ -257,7 +257,7 @@ impl Executor {
     ) -> Result<QueuedPreamble, BackendFailure> {
         self.begin_entry(connection)?;
         let mut batch = StatementBatch::default();
-        connection.restore_in(&mut batch, &self.state)?;
+        connection.restore_in(&mut batch, self.state())?;
         let preamble = self.preamble_for(connection, access);
         preamble.iter().map(Vec::as_slice).chain(before).for_each(|sql| batch.push_preamble(sql));
         batch.push(sql);
@@ -342,7 +342,7 @@ impl Executor {
         }
         let answer = BranchStatus { in_transaction: connection.in_transaction(), failed };
         match self.transaction.answered(shard, access, answer) {
-            BranchAction::Hold => self.branches.put(connection),
+            BranchAction::Hold => self.connections.branches.put(connection),
             BranchAction::Release => self.left(shard),
             BranchAction::Ended(finish) => {
                 // A handler may have hidden the error.
@@ -359,7 +359,7 @@ impl Executor {
         let shard = connection.shard();
         let is_branch = self.transaction.is_branch(shard);
         match is_branch {
-            true => self.branches.put(connection),
+            true => self.connections.branches.put(connection),
             false => self.left(shard),
         }
     }
@@ -400,7 +400,7 @@ impl Executor {
     /// Runs a savepoint statement on every branch and waits for the responses.
     pub(crate) async fn on_branches(&mut self, sql: &[u8]) -> Result<(), Failure> {
         for shard in self.transaction.branches() {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let Some(mut connection) = self.connections.branches.take(shard) else { continue };
             // A rollback to a savepoint drops the later ones, so their order must be kept.
             let mut statements = shardline_backend::StatementBatch::default();
             for unsent in self.transaction.preamble(shard) {
@@ -413,9 +413,9 @@ impl Executor {
             }
             self.transaction.open.iter_mut().for_each(|it| it.mark_savepoints_sent(shard));
             match connection.query_ok(sql).await {
-                Ok(_) => self.branches.put(connection),
+                Ok(_) => self.connections.branches.put(connection),
                 Err(BackendError::Server { error, .. }) => {
-                    self.branches.put(connection);
+                    self.connections.branches.put(connection);
                     return Err(server_error(&error).into());
                 }
                 Err(error) => return Err(self.lost(shard, Access::READ, error).await),

@@ -88,7 +88,7 @@ impl Executor {
             if let [(shard, check)] = checks.as_slice()
                 && finish.writers.contains(shard)
                 && !finish.stale.contains(shard)
-                && !self.state.is_serializable()
+                && !self.state().is_serializable()
                 && !self.shared.distributed.announcements().covers([*shard])
                 && let Some(done) = self.commit_unless_locked(finish, *shard, check).await
             {
@@ -113,7 +113,7 @@ impl Executor {
     /// Commits on a shard where rows were locked but not written. Returns false if the locks were
     /// lost: compensation kills transactions that lock its rows, as they read aborted data.
     async fn end_reader(&mut self, shard: ShardId) -> bool {
-        let Some(mut connection) = self.branches.take(shard) else { return false };
+        let Some(mut connection) = self.connections.branches.take(shard) else { return false };
         let ended = connection.query_ok(Verb::Commit.sql()).await.is_ok();
         if !ended {
             connection.poison();
@@ -129,13 +129,13 @@ impl Executor {
         shard: ShardId,
         check: &LockCheck,
     ) -> Option<Result<(), Failure>> {
-        let mut connection = self.branches.take(shard)?;
+        let mut connection = self.connections.branches.take(shard)?;
         let packet = sql::commit_unless_locked(check, connection.lock_reads());
         let committed = match connection.run_packet(&packet, TextLimits::default()).await {
             Ok(answer) => match answer.failed {
                 None => Ok(()),
                 Some((StatementRole::Check, error)) if error.code == OUT_OF_RANGE => {
-                    self.branches.put(connection);
+                    self.connections.branches.put(connection);
                     return None;
                 }
                 Some((_, error)) => Err(server_error(&error).into()),
@@ -185,17 +185,18 @@ impl Executor {
             self.roll_back(&finish).await;
             return Err(SqlError::too_many_in_doubt().into());
         };
-        self.last_xid = Some(xid);
+        self.connections.last_xid = Some(xid);
         self.registration.set_multi_shard_preparing(Some(xid));
         let mut writers: Vec<WrittenShard> = Vec::new();
         for shard in &finish.writers {
-            let Some(connection) = self.branches.take(*shard) else { continue };
+            let Some(connection) = self.connections.branches.take(*shard) else { continue };
             let on_shard = written.on(*shard);
             let locks = if *shard == anchor { LockSet::default() } else { on_shard.locks };
-            let is_stale = self.state.is_serializable() || finish.stale.contains(shard);
+            let is_stale = self.state().is_serializable() || finish.stale.contains(shard);
             writers.push(WrittenShard { connection, locks, check: on_shard.check, is_stale });
         }
-        let readers = finish.readers.iter().filter_map(|shard| self.branches.take(*shard));
+        let readers =
+            finish.readers.iter().filter_map(|shard| self.connections.branches.take(*shard));
         let readers: Vec<_> = readers.collect();
         let locked = written.checked().filter(|(shard, _)| finish.readers.contains(shard));
         let locked = locked.collect();
@@ -283,7 +284,7 @@ impl Executor {
                     return Err(SqlError::commit_blocked_by(&cause));
                 }
             }
-            if self.branches.get(*shard).is_some_and(|it| !it.logs_rows) {
+            if self.connections.branches.get(*shard).is_some_and(|it| !it.logs_rows) {
                 self.shared.pools.retire_connections(None);
                 let cause =
                     format!("a change of the binlog settings on shard {}", self.shard_name(*shard));

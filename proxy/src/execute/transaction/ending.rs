@@ -16,8 +16,8 @@ use smallvec::SmallVec;
 impl Executor {
     /// Commits or rolls back all branches. The written branches determine the result.
     pub(crate) async fn finish(&mut self, finish: TransactionEnd) -> Result<(), Failure> {
-        let written = std::mem::take(&mut self.written);
-        let temporary = self.temporary.is_among(&finish.writers);
+        let written = std::mem::take(&mut self.connections.written);
+        let temporary = self.connections.temporary.is_among(&finish.writers);
         self.ends(finish.verb);
         self.step(|_| if finish.verb == Verb::Commit { "commit" } else { "roll back" }.into());
         let finished = match finish.verb {
@@ -31,7 +31,7 @@ impl Executor {
         };
         if temporary && finished.is_err() {
             // Temporary tables are in no binlog, so they cannot be compensated.
-            self.temporary.lose();
+            self.connections.temporary.lose();
         }
         self.ended();
         self.settings.lower();
@@ -56,7 +56,7 @@ impl Executor {
         let mut outcome = Ok(());
         let commits = |shard| finish.verb == Verb::Commit && finish.writers.contains(&shard);
         for shard in finish.readers.iter().chain(&finish.writers).copied() {
-            let Some(mut connection) = self.branches.take(shard) else { continue };
+            let Some(mut connection) = self.connections.branches.take(shard) else { continue };
             let sql = finish.verb.sql();
             connection.response_begins().queue_with(|out| Command::Query(sql).encode(out));
             if commits(shard) {
@@ -123,9 +123,9 @@ impl Executor {
         finish
             .readers
             .iter()
-            .filter_map(|shard| self.branches.take(*shard))
+            .filter_map(|shard| self.connections.branches.take(*shard))
             .for_each(roll_back_in_background);
-        self.written = Default::default();
+        self.connections.written = Default::default();
         self.ended();
         self.settings.lower();
     }

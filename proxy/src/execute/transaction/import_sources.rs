@@ -73,7 +73,7 @@ impl Executor {
         let mut connection = self.connection_outside_transaction(source).await?;
         // If the wait is interrupted, closing the connection withdraws the request.
         connection.set_scratch(true);
-        let mut state = self.state.clone();
+        let mut state = self.state().clone();
         if !is_used {
             state.set_names(state.names().in_utf8());
         }
@@ -89,13 +89,18 @@ impl Executor {
         }
         let keeper = PinnedConnection::default();
         keeper.keep(&mut connection);
-        self.sources.locks.push(SourceLock { source, keeper, is_used, suspends_autocommit: false });
+        self.connections.sources.locks.push(SourceLock {
+            source,
+            keeper,
+            is_used,
+            suspends_autocommit: false,
+        });
         Ok(())
     }
 
     /// Releases the session's table locks on sources.
     pub(crate) async fn unlock_on_sources(&mut self) {
-        for lock in std::mem::take(&mut self.sources.locks) {
+        for lock in std::mem::take(&mut self.connections.sources.locks) {
             // In every other case the connection is closed, which releases them too.
             if let Some(mut connection) = lock.keeper.take()
                 && connection.query_ok(b"UNLOCK TABLES").await.is_ok()
@@ -108,7 +113,7 @@ impl Executor {
 
     /// Fails if a source has closed a connection with table locks. Runs before each statement.
     pub(crate) fn check_source_locks(&self) -> Result<(), Failure> {
-        for lock in &self.sources.locks {
+        for lock in &self.connections.sources.locks {
             drop(lock.keeper.take());
             if lock.keeper.is_lost() {
                 let reason = "the connection held the session's table locks";
@@ -135,7 +140,7 @@ impl Executor {
             Err(Failure::Sql(error)) => Err(SqlError::clone(&error)),
             Err(failure) => return Err(failure),
         };
-        self.sources.snapshots.push((source, opened));
+        self.connections.sources.snapshots.push((source, opened));
         Ok(())
     }
 
@@ -144,14 +149,16 @@ impl Executor {
         &mut self,
         source: ShardId,
     ) -> Result<PooledConnection, Failure> {
-        if let Some(at) = self.sources.snapshots.iter().position(|(id, _)| *id == source) {
-            if let Err(error) = &self.sources.snapshots[at].1 {
+        if let Some(at) =
+            self.connections.sources.snapshots.iter().position(|(id, _)| *id == source)
+        {
+            if let Err(error) = &self.connections.sources.snapshots[at].1 {
                 return Err(error.clone().into());
             }
-            let connection = self.sources.snapshots.swap_remove(at).1?;
+            let connection = self.connections.sources.snapshots.swap_remove(at).1?;
             return self.adopt(connection).await;
         }
-        let Some(lock) = self.sources.lock_at(source) else {
+        let Some(lock) = self.connections.sources.lock_at(source) else {
             return self.connection_outside_transaction(source).await;
         };
         let Some(mut connection) = lock.keeper.take() else {

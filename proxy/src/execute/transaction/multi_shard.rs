@@ -38,12 +38,14 @@ impl Executor {
     /// Counts a statement, received at `now`, that is about to run on shards.
     pub(crate) fn count_statement(&mut self, now: Instant) {
         if !self.transaction.is_open() {
-            (self.multi_shard.begun, self.multi_shard.statements) = (Some(now), 0);
+            (self.connections.multi_shard.begun, self.connections.multi_shard.statements) =
+                (Some(now), 0);
         }
-        self.multi_shard.begun.get_or_insert(now);
-        self.multi_shard.statements = self.multi_shard.statements.saturating_add(1);
-        if self.multi_shard.shown {
-            self.registration.set_multi_shard_statements(self.multi_shard.statements);
+        self.connections.multi_shard.begun.get_or_insert(now);
+        self.connections.multi_shard.statements =
+            self.connections.multi_shard.statements.saturating_add(1);
+        if self.connections.multi_shard.shown {
+            self.registration.set_multi_shard_statements(self.connections.multi_shard.statements);
         }
     }
 
@@ -54,32 +56,42 @@ impl Executor {
             return;
         }
         let place = BackendThread { shard, thread };
-        if self.multi_shard.places.contains(&place) && self.multi_shard.shown {
+        if self.connections.multi_shard.places.contains(&place)
+            && self.connections.multi_shard.shown
+        {
             return;
         }
-        for held in self.branches.places() {
+        for held in self.connections.branches.places() {
             if self.transaction.is_branch(held.shard) {
-                self.multi_shard.enter(held);
+                self.connections.multi_shard.enter(held);
             }
         }
-        self.multi_shard.enter(place);
-        if self.multi_shard.places.len() < 2 {
+        self.connections.multi_shard.enter(place);
+        if self.connections.multi_shard.places.len() < 2 {
             return;
         }
-        self.multi_shard.shown = true;
-        let begun = self.multi_shard.begun.unwrap_or_else(Instant::now);
-        let places = self.multi_shard.places.clone();
-        self.registration.multi_shard(places, begun, self.multi_shard.statements.max(1));
+        self.connections.multi_shard.shown = true;
+        let begun = self.connections.multi_shard.begun.unwrap_or_else(Instant::now);
+        let places = self.connections.multi_shard.places.clone();
+        self.registration.multi_shard(
+            places,
+            begun,
+            self.connections.multi_shard.statements.max(1),
+        );
     }
 
     /// Records that the transaction did not join this shard after all.
     pub(super) fn left(&mut self, shard: ShardId) {
-        if self.multi_shard.places.iter().any(|place| place.shard == shard) {
-            self.multi_shard.places.retain(|place| place.shard != shard);
-            if self.multi_shard.shown {
-                let begun = self.multi_shard.begun.unwrap_or_else(Instant::now);
-                let places = self.multi_shard.places.clone();
-                self.registration.multi_shard(places, begun, self.multi_shard.statements);
+        if self.connections.multi_shard.places.iter().any(|place| place.shard == shard) {
+            self.connections.multi_shard.places.retain(|place| place.shard != shard);
+            if self.connections.multi_shard.shown {
+                let begun = self.connections.multi_shard.begun.unwrap_or_else(Instant::now);
+                let places = self.connections.multi_shard.places.clone();
+                self.registration.multi_shard(
+                    places,
+                    begun,
+                    self.connections.multi_shard.statements,
+                );
             }
         }
     }
@@ -87,7 +99,7 @@ impl Executor {
     /// Marks the start of COMMIT or ROLLBACK, after which no lock wait can deadlock.
     pub(super) fn ends(&mut self, verb: Verb) {
         match verb {
-            Verb::Commit if self.multi_shard.shown => {
+            Verb::Commit if self.connections.multi_shard.shown => {
                 self.registration.set_multi_shard_preparing(None)
             }
             Verb::Commit | Verb::Rollback => {}
@@ -96,12 +108,14 @@ impl Executor {
 
     /// Resets the tracking state after the transaction has ended.
     pub(crate) fn ended(&mut self) {
-        self.sources.release_snapshots();
-        if self.multi_shard.shown {
+        self.connections.sources.release_snapshots();
+        if self.connections.multi_shard.shown {
             self.registration.end_multi_shard();
         }
-        if self.multi_shard.begun.is_some() || !self.multi_shard.places.is_empty() {
-            self.multi_shard = MultiShardTxn::default();
+        if self.connections.multi_shard.begun.is_some()
+            || !self.connections.multi_shard.places.is_empty()
+        {
+            self.connections.multi_shard = MultiShardTxn::default();
         }
     }
 

@@ -68,17 +68,18 @@ impl Drop for NamedLocks {
 impl Executor {
     /// Checks that the lock connection is still open. Runs before each statement.
     pub(crate) fn check_named_locks(&mut self) -> Result<(), Failure> {
-        let closed = self.named_locks.connection.as_ref().is_some_and(|one| !one.is_quiet());
+        let closed =
+            self.connections.named_locks.connection.as_ref().is_some_and(|one| !one.is_quiet());
         if !closed {
             return Ok(());
         }
-        let shard = self.named_locks.connection.as_ref().map(|one| one.shard());
+        let shard = self.connections.named_locks.connection.as_ref().map(|one| one.shard());
         Err(self.named_locks_lost(shard, "the server closed the connection"))
     }
 
     fn named_locks_lost(&mut self, shard: Option<ShardId>, reason: &str) -> Failure {
-        self.named_locks.clear();
-        self.named_locks.lost = true;
+        self.connections.named_locks.clear();
+        self.connections.named_locks.lost = true;
         let name = shard.map(|shard| self.shard_name(shard)).unwrap_or_default();
         SqlError::shard_lost(&name, &format!("{reason} (it held the session's named locks)"), true)
             .into()
@@ -89,13 +90,13 @@ impl Executor {
         &mut self,
         home: ShardId,
     ) -> Result<PooledConnection, Failure> {
-        if let Some(connection) = self.named_locks.connection.take() {
+        if let Some(connection) = self.connections.named_locks.connection.take() {
             return Ok(connection);
         }
-        self.named_locks.names = Some(BTreeSet::new());
+        self.connections.named_locks.names = Some(BTreeSet::new());
         let mut connection = self.connection_outside_transaction(home).await?;
         // The connection may still hold the signature locks of its previous session.
-        let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values.connection_id));
+        let sign = format!("DO RELEASE_ALL_LOCKS(), {}", signature(self.values().connection_id));
         if let Err(error) = connection.query_ok(sign.as_bytes()).await {
             connection.poison();
             return Err(
@@ -120,7 +121,7 @@ impl Executor {
         let forwarded = match attempt {
             Attempt::Answered(forwarded) => forwarded,
             Attempt::ServerError(error) => {
-                self.named_locks.connection = Some(connection);
+                self.connections.named_locks.connection = Some(connection);
                 return Err(error.into());
             }
             Attempt::Lost(reason, sent) => {
@@ -135,29 +136,29 @@ impl Executor {
         };
         let outcome = self.tell(&mut connection, &run, forwarded).await?;
         if outcome.is_err() {
-            self.named_locks.connection = Some(connection);
+            self.connections.named_locks.connection = Some(connection);
             return outcome;
         }
         if run.traits.assigns_variables {
             self.read_back_after_response(&mut connection, run.outgoing.sql()).await?;
         }
         if !may_release || self.holds_any(&mut connection).await {
-            self.named_locks.connection = Some(connection);
+            self.connections.named_locks.connection = Some(connection);
         }
         Ok(())
     }
 
     /// Records the lock names that a statement requests. True if it may leave no lock held.
     fn note_names(&mut self, statement: &Statement<'_>) -> bool {
-        let Some(names) = &mut self.named_locks.names else { return false };
-        let Ok(tokens) = Lexer::tokenize(statement.sql, self.mode) else { return false };
+        let Some(names) = &mut self.connections.named_locks.names else { return false };
+        let Ok(tokens) = Lexer::tokenize(statement.sql, self.variables.mode()) else {
+            return false;
+        };
         let (mut parameters, mut asks, mut releases) = (0, false, false);
         for index in 0..tokens.len() {
             let is_parameter = tokens.kind(index) == Some(TokenKind::Parameter);
             parameters += usize::from(is_parameter);
-            releases |= ["RELEASE_LOCK", "RELEASE_ALL_LOCKS"]
-                .iter()
-                .any(|name| tokens.is_keyword(index, name));
+            releases |= tokens.is_any_keyword(index, &["RELEASE_LOCK", "RELEASE_ALL_LOCKS"]);
             if !tokens.is_keyword(index, "GET_LOCK") {
                 continue;
             }
@@ -167,14 +168,14 @@ impl Executor {
                 Some(TokenKind::Parameter) => statement
                     .literals
                     .and_then(|literals| literals.get(parameters))
-                    .map(|literal| literal_sql(literal, self.mode)),
+                    .map(|literal| literal_sql(literal, self.variables.mode())),
                 _ => None,
             };
             let alone = tokens.kind(index + 3) == Some(TokenKind::Comma);
             match name.filter(|_| alone && names.len() < NAMES_MAX) {
                 Some(name) => names.insert(name),
                 None => {
-                    self.named_locks.names = None;
+                    self.connections.named_locks.names = None;
                     return false;
                 }
             };
@@ -184,7 +185,7 @@ impl Executor {
 
     /// Whether the connection still holds any of the requested locks.
     async fn holds_any(&mut self, connection: &mut PooledConnection) -> bool {
-        let Some(names) = &mut self.named_locks.names else { return true };
+        let Some(names) = &mut self.connections.named_locks.names else { return true };
         if names.is_empty() {
             return false;
         }
@@ -215,7 +216,7 @@ impl Executor {
         let sent = async {
             let number = self.prepared_id_on(connection, run.outgoing).await?;
             connection.expect(run.outgoing.text()).await?;
-            connection.queue_restore(&self.state)?;
+            connection.queue_restore(self.state())?;
             run.outgoing.queue(connection, number)?;
             connection.flush().await?;
             connection.finish_restore().await?;

@@ -110,7 +110,7 @@ pub(super) async fn log_hints(
             &rows.table.table,
             expression_settings(&rows.settings),
         );
-        if exec.mode.is_mariadb() && rows.zone() != zone_of(rows) {
+        if exec.mode().is_mariadb() && rows.zone() != zone_of(rows) {
             hints.distrust_images();
         }
     }
@@ -160,7 +160,7 @@ impl HintLog<'_> {
         let Some(table) = table.filter(|_| !is_virtual) else { return Ok(Extent::Table) };
         let differs = match table.depends_on_opening_session() {
             true => "TRUE".to_owned(),
-            false => differs(table, "", self.exec.mode),
+            false => differs(table, "", self.exec.mode()),
         };
         let select = format!("{QUERY_PREFIX} {} WHERE", select_fingerprints(table));
 
@@ -205,7 +205,7 @@ impl HintLog<'_> {
     ) -> Result<Result<(), BackendFailure>, Failure> {
         set(&mut settings, "tx_isolation", SqlLiteral::from_trusted("'READ-COMMITTED'"))?;
         // A connection cannot leave its database for none.
-        settings.set_database(self.exec.state.database());
+        settings.set_database(self.exec.state().database());
         let mut reader = self.exec.connection_outside_transaction(self.shard).await?;
         Ok(self.stream(&mut reader, &settings, sql).await)
     }
@@ -229,7 +229,7 @@ impl HintLog<'_> {
 
     async fn flush(&mut self) -> Result<(), SqlError> {
         for sql in Vec::from_iter(self.hints.statements()) {
-            let Some(branch) = self.exec.branches.get_mut(self.shard) else { break };
+            let Some(branch) = self.exec.connections.branches.get_mut(self.shard) else { break };
             let logged = branch.query_ok(sql.as_bytes()).await;
             logged.map_err(|error| self.lost(&error.to_string()))?;
         }
@@ -243,5 +243,5 @@ impl HintLog<'_> {
 }
 
 fn set(settings: &mut SessionState, name: &str, value: SqlLiteral) -> Result<(), SqlError> {
-    settings.set_variable(name, value).map_err(|error| SqlError::internal(error.to_string()))
+    Ok(settings.set_variable(name, value)?)
 }

@@ -28,13 +28,14 @@ impl Executor {
         source: ShardId,
         sql: &str,
     ) -> Result<Result<(), SqlError>, Failure> {
-        let mut may_retry = !self.transaction.is_branch(source) && !self.sources.has_locks();
+        let mut may_retry =
+            !self.transaction.is_branch(source) && !self.connections.sources.has_locks();
         loop {
             let mut connection = self.connection(source).await?;
-            let own = self.state.names().clone();
-            self.state.set_names(own.in_utf8());
+            let own = self.state().names().clone();
+            self.state_mut().set_names(own.in_utf8());
             let sent = self.send_in_batch(&mut connection, ACCESS, None, sql.as_bytes()).await;
-            self.state.set_names(own);
+            self.state_mut().set_names(own);
 
             let entered = match sent {
                 Ok(entry) => self.read_entry(&mut connection, entry).await,
@@ -66,7 +67,7 @@ impl Executor {
                     ACCESS,
                     BranchStatus { in_transaction: true, failed: false },
                 );
-                self.branches.put(connection);
+                self.connections.branches.put(connection);
             } else {
                 self.leave(connection, ACCESS, true).await?;
             }
@@ -80,7 +81,7 @@ impl Executor {
         connection: &mut PooledConnection,
         sql: &str,
     ) -> Result<Result<(), SqlError>, Failure> {
-        let mut state = self.state.clone();
+        let mut state = self.state().clone();
         state.set_names(state.names().in_utf8());
         let asked = connection.query_under(&state, sql.as_bytes(), TextLimits::default());
         match self.await_interruptibly(asked).await?.map_err(BackendFailure::from) {

@@ -40,12 +40,12 @@ impl Executor {
         let point = open.savepoints.drain(position.min(open.savepoints.len())..).next();
         let Some(point) = point.filter(|_| undo) else { return Ok(()) };
         open.writers.truncate(point.writers);
-        self.written.keep(self.transaction.writers());
+        self.connections.written.keep(self.transaction.writers());
         for shard in self.transaction.branches().into_iter().filter(|it| !point.unsent.contains(it))
         {
-            let Some(connection) = self.branches.take(shard) else { continue };
+            let Some(connection) = self.connections.branches.take(shard) else { continue };
             let connection = self.roll_back_part(connection, &point.name).await?;
-            self.branches.put(connection);
+            self.connections.branches.put(connection);
         }
         Ok(())
     }

@@ -160,18 +160,18 @@ impl Executor {
     /// Returns the catalog to plan `sql` with, overlaid with temporary tables if needed.
     pub(crate) fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog> {
         let catalog = self.catalog();
-        match self.temporary.home_of(sql) {
-            Some(_) => self.temporary.over(catalog),
+        match self.connections.temporary.home_of(sql) {
+            Some(_) => self.connections.temporary.over(catalog),
             // A view may read a shadowed table. In other cases it is read on other connections.
-            None if self.temporary.hide_any(&catalog)
-                && (self.transaction.is_transactional() || !self.mode.utf8) =>
+            None if self.connections.temporary.hide_any(&catalog)
+                && (self.transaction.is_transactional() || !self.mode().utf8) =>
             {
-                self.temporary.over(catalog)
+                self.connections.temporary.over(catalog)
             }
-            None if !self.temporary.tables.is_empty()
+            None if !self.connections.temporary.tables.is_empty()
                 && self.may_reach_temporary(sql, &catalog) =>
             {
-                self.temporary.over(catalog)
+                self.connections.temporary.over(catalog)
             }
             None => catalog,
         }
@@ -179,37 +179,37 @@ impl Executor {
 
     /// Whether a stored function or a trigger of the statement may use a temporary table.
     fn may_reach_temporary(&self, sql: &[u8], catalog: &Catalog) -> bool {
-        let is_write = |tokens: Tokens<'_>| WRITES.iter().any(|verb| tokens.is_keyword(0, verb));
+        let is_write = |tokens: Tokens<'_>| tokens.is_any_keyword(0, &WRITES);
         let has_trigger = |table: &Arc<Table>| {
             let mut bodies = table.triggers().iter().map(|it| it.body.as_bytes());
             bodies.any(|body| {
-                self.temporary.home_of(body).is_some()
+                self.connections.temporary.home_of(body).is_some()
                     || (catalog.has_functions()
-                        && reads_tables(body, self.mode, Some(&table.database), catalog))
+                        && reads_tables(body, self.mode(), Some(&table.database), catalog))
             })
         };
-        reads_tables(sql, self.mode, self.state.database(), catalog)
-            || (Lexer::tokenize(sql, self.mode).is_ok_and(is_write)
+        reads_tables(sql, self.mode(), self.state().database(), catalog)
+            || (Lexer::tokenize(sql, self.mode()).is_ok_and(is_write)
                 && catalog.databases.values().flat_map(|it| it.tables.values()).any(has_trigger))
     }
 
     /// Makes the pinned connection see the shadowed base tables, within the same transaction. A
     /// server finds temporary tables by thread id, which `pseudo_thread_id` overrides.
     pub(crate) async fn hide_temporary(&mut self) -> Result<(), Failure> {
-        let Some(home) = self.temporary.home else { return Ok(()) };
+        let Some(home) = self.connections.temporary.home else { return Ok(()) };
         let other = b"SET SESSION pseudo_thread_id = @@pseudo_thread_id ^ 1073741824";
         // Only this internal statement runs with the privileged role.
-        let was_privileged = self.state.is_privileged();
-        self.state.set_privileged(true);
+        let was_privileged = self.state().is_privileged();
+        self.state_mut().set_privileged(true);
         let done = Box::pin(self.on_shard(home, other)).await;
-        self.state.set_privileged(was_privileged);
+        self.state_mut().set_privileged(was_privileged);
         done.map(|_| ())
     }
 
     /// Reverts [`Session::hide_temporary`].
     pub(crate) async fn show_temporary(&mut self) -> Result<(), Failure> {
         // A second XOR restores the thread id.
-        self.hide_temporary().await.inspect_err(|_| self.temporary.lose())
+        self.hide_temporary().await.inspect_err(|_| self.connections.temporary.lose())
     }
 
     /// Builds the error for a broken temporary table connection.
@@ -224,7 +224,9 @@ impl Executor {
         &mut self,
         Fetch { table, temp_table, .. }: &Fetch,
     ) -> Result<Option<String>, Failure> {
-        let Some(home) = self.temporary.home.filter(|_| self.temporary.has(table)) else {
+        let Some(home) =
+            self.connections.temporary.home.filter(|_| self.connections.temporary.has(table))
+        else {
             return Ok(None);
         };
         let full = full_name(table);
@@ -241,7 +243,7 @@ impl Executor {
 
     /// Whether a table is one of the session's temporary ones.
     pub(crate) fn is_temporary(&self, table: &TableName) -> bool {
-        self.temporary.has(table)
+        self.connections.temporary.has(table)
     }
 
     pub(crate) async fn ask_as_utf8(
@@ -249,19 +251,18 @@ impl Executor {
         shard: ShardId,
         sql: &str,
     ) -> Result<Vec<TextRow>, Failure> {
-        let own = self.state.clone();
+        let own = self.state().clone();
         // SQL modes change how definitions are printed.
-        let set = self.state.set_variable("sql_mode", SqlLiteral::integer(0));
-        set.map_err(|error| SqlError::internal(error.to_string()))?;
+        self.state_mut().set_variable("sql_mode", SqlLiteral::integer(0))?;
         let asked = self.query_shard(shard, sql).await;
-        self.state = own;
+        *self.state_mut() = own;
         Ok(texts(asked?))
     }
 
     /// Returns the shard for temporary tables, pinning a connection first if needed: the open
     /// transaction's, if it has one.
     pub(crate) async fn temporary_home(&mut self) -> Result<ShardId, Failure> {
-        if let Some(home) = self.temporary.home {
+        if let Some(home) = self.connections.temporary.home {
             return Ok(home);
         }
         let catalog = self.catalog();
@@ -269,9 +270,9 @@ impl Executor {
         for shard in self.any_shards(&catalog) {
             match self.connection(shard).await {
                 Ok(mut connection) => {
-                    self.temporary.keeper = PinnedConnection::default();
-                    self.temporary.keeper.keep(&mut connection);
-                    self.temporary.home = Some(shard);
+                    self.connections.temporary.keeper = PinnedConnection::default();
+                    self.connections.temporary.keeper.keep(&mut connection);
+                    self.connections.temporary.home = Some(shard);
                     self.hold_or_release(connection);
                     return Ok(shard);
                 }
@@ -286,14 +287,15 @@ impl Executor {
 
     /// Unpins the connection once no temporary table is left.
     pub(crate) fn release_temporary(&mut self) {
-        if !self.temporary.tables.is_empty() {
+        if !self.connections.temporary.tables.is_empty() {
             return;
         }
         // A transaction may still hold it.
-        if let Some(mut connection) = self.temporary.home.and_then(|home| self.temporary.take(home))
+        if let Some(mut connection) =
+            self.connections.temporary.home.and_then(|home| self.connections.temporary.take(home))
         {
             connection.forget_keeper();
-            self.temporary.home = None;
+            self.connections.temporary.home = None;
         }
     }
 }

@@ -184,7 +184,7 @@ impl Session {
             logs_time_zone,
             unlogged_uses,
         };
-        Some(if input.catalog.under.is_some() { self.exec.temporary.strip(note) } else { note })
+        Some(if input.catalog.under.is_some() { self.exec.temporary().strip(note) } else { note })
     }
 
     /// Plans a statement of a procedure's body without running it, and passes `accept` the plan and
@@ -221,7 +221,7 @@ impl Session {
         }
         index_lookup::require_repaired(&template, catalog).ok()?;
         let is_privileged = self.check_template(&template, sql, catalog).ok()?;
-        let (literals, session) = (scratch.literals(), &self.exec.values);
+        let (literals, session) = (scratch.literals(), self.exec.values());
         let input = BindInput { sql, literals, params: None, session, catalog, ids: None };
         let plan = template.bind(&input).ok()?;
         if matches!(&plan, Plan::Single(single) if self.asks_of_server(single, sql))
@@ -262,7 +262,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let Some(note) = note else { return self.exec.run_single(run).await };
         if self.exec.transaction.is_transactional() {
-            self.exec.written.note(run.shard, note)?;
+            self.exec.connections.written_mut().note(run.shard, note)?;
             return self.exec.run_single(run).await;
         }
         if !run.traits.writes {

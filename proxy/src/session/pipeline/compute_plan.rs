@@ -6,14 +6,12 @@ use crate::{
         statement_context::StatementContext,
         transaction::{Chain, Verb, write_set::WriteSetEntry},
     },
-    session::{
-        Session,
-        statements::procedure::{ProcedureStepError, convert::Cell},
-    },
+    session::Session,
 };
 use shardline_ddl::shard::triggers;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, id::ShardId};
+use shardline_programs::{StepError, interpreter::Cell};
 use shardline_router::{
     lexer::{Lexer, SqlMode},
     naming,
@@ -58,13 +56,13 @@ impl Session {
         }
         if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
             for shard in plan.shards() {
-                self.exec.written.note(shard, &note)?;
+                self.exec.connections.written_mut().note(shard, &note)?;
             }
         }
         let shards = catalog.shards.keys().copied().collect();
-        self.exec.in_use = Some(catalog);
+        self.exec.running.hold_catalog(catalog);
         let run = Box::pin(self.compute(plan, statement, shards)).await;
-        self.exec.in_use = None;
+        self.exec.running.release_catalog();
         run
     }
 
@@ -118,13 +116,13 @@ impl Session {
             let value = match value {
                 Ok(value) => value,
                 // Running the whole statement will report the error.
-                Err(ProcedureStepError::Raised(_)) => None,
-                Err(ProcedureStepError::Ended(failure)) => return Err(failure),
+                Err(StepError::Raised(_)) => None,
+                Err(StepError::Ended(failure)) => return Err(failure),
             };
             let Some(value) = value else { return Ok(None) };
             edits.push((place.clone(), value.into_bytes()));
         }
-        Ok(Some(naming::replace_keeping_names(sql, self.exec.mode, edits)))
+        Ok(Some(naming::replace_keeping_names(sql, self.exec.mode(), edits)))
     }
 
     /// Renders a single-column query's result as an IN list; `None` if that is not possible.
@@ -132,7 +130,7 @@ impl Session {
         &mut self,
         sql: &[u8],
         context: StatementContext,
-    ) -> Result<Option<String>, ProcedureStepError> {
+    ) -> Result<Option<String>, StepError> {
         let rows = self.rows_for(sql, context).await?;
         let [column] = rows.columns.as_slice() else { return Ok(None) };
         if !(1..=LISTED_MAX).contains(&rows.rows.len()) {
@@ -184,12 +182,12 @@ impl Session {
         let shards: Vec<ShardId> =
             catalog.shards.keys().copied().filter(|shard| !catalog.is_joining(*shard)).collect();
         let anywhere = shards.first().copied().ok_or_else(SqlError::no_shards)?;
-        if plan.compute.apart.is_some() && !self.exec.mode.is_mariadb() {
+        if plan.compute.apart.is_some() && !self.exec.mode().is_mariadb() {
             // MySQL rejects most DML that reads its target (1093), but cannot detect it on copies.
             self.prepare_on_shard(statement.sql, &catalog).await?;
         }
         // Plain inserts fire the shards' triggers; other changes may be applied as different DML.
-        if !is_plain_insert(statement.sql, self.exec.mode) {
+        if !is_plain_insert(statement.sql, self.exec.mode()) {
             let changed = plan.outcomes.iter().map(|outcome| &outcome.table);
             let copies = "this statement is a staged write";
             triggers::check_all_recorded(

@@ -196,7 +196,7 @@ impl Session {
     /// Holds a statement that shows definitions while a swap may have taken them apart.
     #[cold]
     pub(super) fn check_swaps(&self, sql: &[u8], catalog: &Catalog) -> Result<(), PlanObstacle> {
-        let swaps = swaps_shown_by(catalog, sql, self.exec.state.database());
+        let swaps = swaps_shown_by(catalog, sql, self.exec.state().database());
         self.check_holds(&Vec::from_iter(swaps.iter().map(|it| it.id)), catalog)
     }
 

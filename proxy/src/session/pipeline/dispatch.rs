@@ -58,7 +58,7 @@ impl Session {
                 }
                 if let Some(note) = note.filter(|_| self.exec.transaction.is_transactional()) {
                     for part in &scatter.parts {
-                        self.exec.written.note(part.shard, &note)?;
+                        self.exec.connections.written_mut().note(part.shard, &note)?;
                     }
                 }
                 if let Some(check) = check {
@@ -71,9 +71,9 @@ impl Session {
                     );
                     return Box::pin(twice).await;
                 }
-                self.exec.in_use = Some(catalog);
+                self.exec.running.hold_catalog(catalog);
                 let run = Box::pin(self.exec.run_scatter(&scatter, &statement)).await;
-                self.exec.in_use = None;
+                self.exec.running.release_catalog();
                 run
             }
             Plan::Compute(compute) => {
@@ -150,7 +150,7 @@ impl Session {
 
     /// Returns the candidate shards for SQL that can run anywhere unless it uses a temporary table.
     pub(crate) fn shards_for(&self, sql: &[u8], catalog: &Catalog) -> SmallVec<ShardId, 4> {
-        match self.exec.temporary.home_of(sql) {
+        match self.exec.temporary().home_of(sql) {
             Some(home) => SmallVec::from(&[home]),
             None => self.exec.any_shards(catalog),
         }
@@ -174,7 +174,7 @@ impl Session {
         let Some(part) = write.alone() else {
             let noted = note.unwrap_or_default();
             for part in write.statements() {
-                self.exec.written.note(part.shard, &noted)?;
+                self.exec.connections.written_mut().note(part.shard, &noted)?;
             }
             return Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
         };

@@ -59,7 +59,7 @@ impl Session {
             && statement.parameters.long.is_none()
             && !traits.assigns_variables
             && !traits.locks_names
-            && !self.exec.sources.has_locks()
+            && !self.exec.connections.sources().has_locks()
             && !self.exec.hides_source_transaction(shard)
             && note.is_none_or(|note| !note.logs_time_zone && note.unlogged_uses.is_empty())
             && note.is_none_or(|_| !super::unique_checks::are_off(&self.exec))
@@ -75,13 +75,13 @@ impl Session {
         }
         let is_transactional = self.exec.transaction.is_transactional();
         if let Some(note) = note.filter(|_| is_transactional) {
-            self.exec.written.note(shard, note).ok()?;
+            self.exec.connections.written_mut().note(shard, note).ok()?;
         }
-        let mut connection = match self.exec.branches.take(shard) {
+        let mut connection = match self.exec.connections.branches_mut().take(shard) {
             Some(held) => held,
-            None => match self.exec.temporary.take(shard) {
+            None => match self.exec.temporary().take(shard) {
                 Some(kept) => kept,
-                None if self.exec.temporary.is_lost() => return None,
+                None if self.exec.temporary().is_lost() => return None,
                 None => self.exec.shared.pools.try_checkout(shard, self.exec.wanted())?,
             },
         };
@@ -130,12 +130,12 @@ impl Session {
         statement: &Statement<'_>,
     ) -> bool {
         let outgoing = outgoing(single, statement);
-        if !connection.can_take(outgoing.text()) || !connection.is_ready_for(&self.exec.state) {
+        if !connection.can_take(outgoing.text()) || !connection.is_ready_for(self.exec.state()) {
             return false;
         }
         let number = match outgoing.needs_preparation() {
             None => Some(0),
-            Some(sql) => connection.prepared(sql, &self.exec.state),
+            Some(sql) => connection.prepared(sql, self.exec.state()),
         };
         number.is_some_and(|number| outgoing.queue(connection, number).is_ok())
     }
@@ -192,7 +192,7 @@ impl Session {
         let answer = BranchStatus { in_transaction: connection.in_transaction(), failed };
         let next = self.exec.transaction.answered(shard, access, answer);
         if next == BranchAction::Hold {
-            self.exec.branches.put(connection);
+            self.exec.connections.branches_mut().put(connection);
         } else {
             let now = Instant::now();
             self.ended = Some(now);

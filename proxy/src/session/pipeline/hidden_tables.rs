@@ -18,13 +18,13 @@ pub(super) fn check(
     effects: Option<&WriteEffects>,
 ) -> Result<(), SqlError> {
     let catalog = exec.catalog();
-    if !exec.temporary.hide_any(&catalog) {
+    if !exec.temporary().hide_any(&catalog) {
         return Ok(());
     }
     let is_hidden = |it: &Table| {
         exec.is_temporary(&TableName { database: it.database.clone(), table: it.name.clone() })
     };
-    let is_plain_insert = Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| {
+    let is_plain_insert = Lexer::tokenize(sql, exec.mode()).is_ok_and(|tokens| {
         tokens.is_keyword(0, "INSERT")
             && !(0..tokens.len()).any(|at| tokens.is_keyword(at, "DUPLICATE"))
     });

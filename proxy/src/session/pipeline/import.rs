@@ -43,7 +43,7 @@ fn with_facts<T>(session: &Session, run: impl FnOnce(SessionFacts<'_>) -> T) -> 
         view: session.view(),
         branches: &transaction.branches(),
         writers: transaction.writers(),
-        is_temporary: &|name| session.exec.temporary.has(name),
+        is_temporary: &|name| session.exec.temporary().has(name),
         would_reveal: &|name| {
             system_query::is_unfiltered(name)
                 && !session.privileges(&session.exec.catalog()).is_all()
@@ -71,8 +71,7 @@ pub(crate) fn become_importer(session: &mut Session) -> Result<(), SqlError> {
     }
     let lease = session.exec.shared.lease.load();
     session.importer = Some(lease.as_ref().ok_or_else(SqlError::no_lease)?.incarnation());
-    let marked = session.exec.state.set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1));
-    marked.map_err(|error| SqlError::internal(error.to_string()))
+    Ok(session.exec.state_mut().set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1))?)
 }
 
 /// Returns the catalog to plan `sql` with.
@@ -134,7 +133,7 @@ pub(super) fn admit(
         .writes
         .then(|| session.effects(template, input.sql, input.catalog, context));
     let (effects, hides_table) =
-        (effects.flatten(), session.exec.temporary.hide_any(input.catalog));
+        (effects.flatten(), session.exec.temporary().hide_any(input.catalog));
     let route = with_facts(session, |session| {
         let request = Request {
             template,
@@ -174,7 +173,8 @@ pub(super) async fn read_triggers(
         && source_of(catalog).is_none()
         && traits.assigns_variables
     {
-        exec.source_triggers = source_triggers::read_called(exec, *source, catalog, sql).await?;
+        let effects = source_triggers::read_called(exec, *source, catalog, sql).await?;
+        exec.running.set_source_triggers(effects);
         return Ok(());
     }
 
@@ -183,15 +183,16 @@ pub(super) async fn read_triggers(
         Plan::Write(write) => write.load.as_ref().is_some_and(|load| load.assigns_variables),
         _ => false,
     };
-    exec.source_triggers = match source_of(catalog).filter(|_| is_read_back) {
+    let effects = match source_of(catalog).filter(|_| is_read_back) {
         Some(source) => source_triggers::read(exec, source, catalog).await?,
         None => None,
     };
+    exec.running.set_source_triggers(effects);
     Ok(())
 }
 
 fn sample(session: &Session, route: &ImportRoute, template: &Template, input: &BindInput<'_>) {
-    let (sampler, state) = (&session.exec.shared.pass_through.sampler, &session.exec.state);
+    let (sampler, state) = (&session.exec.shared.pass_through.sampler, session.exec.state());
     if !sampler.count(route, template.digest().key) || input.sql.len() > sampler::BYTES_MAX {
         return;
     }

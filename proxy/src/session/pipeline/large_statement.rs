@@ -99,7 +99,7 @@ impl Session {
                     ));
                 }
                 Err(unplanned) => {
-                    self.exec.diagnostics.begin(statement.sql, self.exec.mode);
+                    self.exec.diagnostics.begin(statement.sql, self.exec.mode());
                     return PlannedStatement { catalog, plan: Err(unplanned) };
                 }
             }

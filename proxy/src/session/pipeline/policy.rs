@@ -30,8 +30,8 @@ fn facts<'t>(
     catalog: &Catalog,
 ) -> StatementFacts<'t> {
     let view = SessionView {
-        database: exec.state.database(),
-        sql_mode: exec.mode,
+        database: exec.state().database(),
+        sql_mode: exec.mode(),
         allow_explicit_ids: exec.settings.allow_explicit_ids,
     };
     StatementFacts {
@@ -39,7 +39,7 @@ fn facts<'t>(
         needs: template.needs(sql, &view, catalog),
         accesses_rows: template.accesses_rows(),
         writes: template.traits().writes,
-        has_own_time_limits: [1, 2].map(|at| exec.state.variable(TIME_VARIABLES[at]).is_some()),
+        has_own_time_limits: [1, 2].map(|at| exec.state().variable(TIME_VARIABLES[at]).is_some()),
     }
 }
 
@@ -77,13 +77,13 @@ pub(super) fn admit(
     if !is_expired && exec.governed.is_clear(catalog.epoch, template.digest().key) {
         return Ok(());
     }
-    let is_nested = std::mem::replace(&mut exec.policy.is_engaged, true);
+    let is_nested = std::mem::replace(&mut exec.running.policy().is_engaged, true);
     let facts = facts(exec, template, sql, catalog);
     if let Some(policy) =
         exec.governed.policies().map(|it| &it.audit).filter(|it| !it.statements.is_empty())
     {
         let statement = exec.shared.audit.describe(template, facts.needs, catalog.planned.0);
-        let audited = &mut exec.policy.audited;
+        let audited = &mut exec.running.policy().audited;
         if statement.is_selected(policy, user) {
             let ends_transaction = matches!(
                 template.constant_plan(),
@@ -120,11 +120,11 @@ fn is_allowed_when_expired(template: &Template) -> bool {
 #[cold]
 pub(super) fn read_from_replica(exec: &mut Executor) {
     if exec.settings.read_from == ReadFrom::Primary {
-        exec.policy.is_engaged = true;
-        exec.policy.read_from =
+        exec.running.policy().is_engaged = true;
+        exec.running.policy().read_from =
             Some(std::mem::replace(&mut exec.settings.read_from, ReadFrom::Replica));
         // Earlier writes were not tracked, so assume that there were some.
-        exec.seen.ask_primary();
+        exec.connections.freshness().ask_primary();
         exec.shared.pools.want_readers(&exec.catalog());
     }
 }
@@ -148,33 +148,34 @@ pub(crate) fn end_statement(
 ) {
     let exec = &mut session.exec;
     exec.governed.end();
-    exec.settings.read_from = exec.policy.read_from.take().unwrap_or(exec.settings.read_from);
-    let was_planned = std::mem::take(&mut exec.policy.is_engaged);
+    exec.settings.read_from =
+        exec.running.policy().read_from.take().unwrap_or(exec.settings.read_from);
+    let was_planned = std::mem::take(&mut exec.running.policy().is_engaged);
     if !was_planned && exec.governed.refresh(&exec.shared.governor, &exec.shared.meta.catalog()) {
         show_time_variables(exec);
     }
     let Some(policies) = exec.governed.policies().filter(|it| !it.audit.statements.is_empty())
     else {
-        return exec.policy.audited.clear();
+        return exec.running.policy().audited.clear();
     };
     if !was_planned
         && let Ok(Command::Query(sql) | Command::StmtPrepare(sql)) = Command::decode(command)
     {
         let mut digest = Digest::new();
-        let text = digest.scan(sql, exec.mode).map_or(&[][..], |()| &digest.text);
-        let digest = StatementDigest::new(text, exec.state.database());
+        let text = digest.scan(sql, exec.mode()).map_or(&[][..], |()| &digest.text);
+        let digest = StatementDigest::new(text, exec.state().database());
         let statement = AuditedStatement::new(&digest, StatementClass::Other, Vec::new());
-        exec.policy.audited.extend(
+        exec.running.policy().audited.extend(
             statement
                 .is_selected(&policies.audit, &session.user)
                 .then(|| (statement.into(), false)),
         );
     }
-    let has_values = policies.audit.values && !exec.policy.audited.is_empty();
+    let has_values = policies.audit.values && !exec.running.policy().audited.is_empty();
     let sample = has_values.then(|| super::sample::of(session, command)).flatten();
     let Session { exec, user, account, host, .. } = session;
     let actor = Actor { user, account: Some(account), host, session: exec.registration.id };
-    for (statement, is_nested) in exec.policy.audited.drain(..) {
+    for (statement, is_nested) in exec.running.policy().audited.drain(..) {
         let outcome =
             Outcome { error, rows: exec.observed.rows, took, values: sample.as_deref(), is_nested };
         exec.shared.audit.record_statement(&actor, &statement, &outcome);
@@ -191,9 +192,9 @@ pub(crate) fn show_time_variables(exec: &mut Executor) {
         (time.statement_ms > 0).then(|| seconds(time.statement_ms)),
         (time.select_ms > 0).then(|| time.select_ms.to_string()),
     ];
-    exec.values.time_variables = globals.iter().any(Option::is_some).then(|| {
+    exec.values_mut().time_variables = globals.iter().any(Option::is_some).then(|| {
         Box::new(std::array::from_fn(|at| {
-            let is_own = exec.state.variable(TIME_VARIABLES[at]).is_some();
+            let is_own = exec.state().variable(TIME_VARIABLES[at]).is_some();
             [globals[at].clone().filter(|_| !is_own), globals[at].clone()]
         }))
     });

@@ -48,7 +48,7 @@ impl Session {
     pub(crate) fn privileges<'c>(&self, catalog: &'c Catalog) -> EffectivePrivileges<'c> {
         match self.user == PEER_USER {
             true => EffectivePrivileges::own(&held::EVERYTHING),
-            false => match &self.definer {
+            false => match self.programs.definer() {
                 Some(definer) => definer_rights(catalog, definer),
                 None => catalog.effective_privileges(&self.account, &self.roles),
             },
@@ -57,7 +57,7 @@ impl Session {
 
     /// The account whose privileges apply: a running procedure's definer, or the session's own.
     pub(crate) fn current_user(&self) -> &str {
-        self.definer.as_deref().unwrap_or(&self.account)
+        self.programs.definer().unwrap_or(&self.account)
     }
 
     /// The definer of a new view or routine. A restore runs as no account, so an object that its
@@ -71,9 +71,9 @@ impl Session {
     /// Runs the following statements as a procedure's definer, or as the session's account again.
     /// Returns the previous definer.
     pub(crate) fn set_definer(&mut self, definer: Option<String>) -> Option<String> {
-        let previous = std::mem::replace(&mut self.definer, definer);
+        let previous = self.programs.replace_definer(definer);
         self.known_rights = None;
-        self.exec.values.current_user = AccountName::of(self.current_user()).to_string();
+        self.exec.values_mut().current_user = AccountName::of(self.current_user()).to_string();
         previous
     }
 
@@ -134,7 +134,7 @@ impl Session {
             Some(Err(_)) if self.privileges(catalog).is_all() => true,
             Some(Err(refusal)) => return Err(SqlError::refused(&refusal)),
         };
-        self.exec.state.set_privileged(privileged);
+        self.exec.state_mut().set_privileged(privileged);
         Ok(())
     }
 
@@ -185,6 +185,6 @@ impl Session {
     /// A session needs no privilege on its own temporary tables.
     fn is_of_temporary(&self, need: &PrivilegeRequirement) -> bool {
         matches!(need, PrivilegeRequirement::Table { name, .. }
-            | PrivilegeRequirement::Columns { name, .. } | PrivilegeRequirement::AnyOnTable { name } | PrivilegeRequirement::Listing { name } if self.exec.temporary.has(name))
+            | PrivilegeRequirement::Columns { name, .. } | PrivilegeRequirement::AnyOnTable { name } | PrivilegeRequirement::Listing { name } if self.exec.temporary().has(name))
     }
 }

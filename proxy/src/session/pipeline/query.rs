@@ -12,7 +12,6 @@ use super::{
 use crate::{
     execute::{
         Position,
-        client::Restart,
         relay::FastPathResult,
         statement::{Statement, single_run},
         statement_context::StatementContext,
@@ -49,10 +48,10 @@ impl Session {
         if let Err(error) = self.exec.shared.check_lease(now) {
             return Err(Box::pin(self.refused_without_lease(error, &statement)).await);
         }
-        if self.exec.named_locks.is_any() {
+        if self.exec.connections.has_named_locks() {
             self.exec.check_named_locks()?;
         }
-        if self.exec.sources.has_locks() {
+        if self.exec.connections.sources().has_locks() {
             self.exec.check_source_locks()?;
         }
         let mut planned = match statement.sql.len() < large_statement::BYTES_MIN {
@@ -101,9 +100,11 @@ impl Session {
                 {
                     return self.end_fast_path(running);
                 }
-                self.exec.client.on_rejection = catalog
-                    .as_ref()
-                    .and_then(|catalog| rejection::ticket(&self.exec, noted, catalog));
+                self.exec.client.confirm_rejection(
+                    catalog
+                        .as_ref()
+                        .and_then(|catalog| rejection::ticket(&self.exec, noted, catalog)),
+                );
                 let run = single_run(single, running.shard(), &statement);
                 let done = Box::pin(self.continue_on_slow_path(running, quick, run)).await;
                 drop(catalog);
@@ -116,9 +117,10 @@ impl Session {
             self.exec.shared.metrics.count_retry();
             return Box::pin(self.statement(statement, None, Instant::now())).await;
         }
-        match std::mem::take(&mut self.exec.client.restart) {
-            Restart::Begun => Box::pin(self.finish_restart(done, statement, was_open)).await,
-            Restart::Impossible | Restart::Possible { .. } => done,
+        if self.exec.client.end_restart() {
+            Box::pin(self.finish_restart(done, statement, was_open)).await
+        } else {
+            done
         }
     }
 
@@ -158,8 +160,9 @@ impl Session {
         if has_imports {
             catalog = import::during_import(self, statement.sql, catalog);
         }
-        (self.exec.values.warnings, self.exec.values.errors) = self.exec.diagnostics.counts();
-        self.exec.values.runs_events = catalog.runs_events();
+        let values = self.exec.variables.values_mut();
+        (values.warnings, values.errors) = self.exec.diagnostics.counts();
+        values.runs_events = catalog.runs_events();
         let mut plan = self.plan(statement, known, &catalog);
         if has_imports {
             import::admit_to_standby(self, (statement.sql, &catalog), &mut plan);
@@ -170,13 +173,13 @@ impl Session {
             Ok(AnnotatedPlan { plan: Plan::Session(SessionStatement::ShowWarnings { .. }), .. })
         );
         if !about_last {
-            self.exec.diagnostics.begin(statement.sql, self.exec.mode);
+            self.exec.diagnostics.begin(statement.sql, self.exec.mode());
         }
         if let Ok(AnnotatedPlan { plan, .. }) = &plan {
             self.exec.shared.metrics.planned(plan);
             self.exec.observed.planned(plan);
         }
-        if self.exec.policy.is_engaged
+        if self.exec.running.policy().is_engaged
             && let Ok(noted) = &plan
             && let Err(error) = policy::check_plan(&mut self.exec, &noted.plan)
         {
@@ -232,7 +235,7 @@ impl Session {
             }
         };
         if matches!(&noted.plan, Plan::StagedWrite(plan) if plan.compute.stays_home)
-            && let Some(numbers) = SequenceCalls::of(statement.sql, self.exec.mode)
+            && let Some(numbers) = SequenceCalls::of(statement.sql, self.exec.mode())
         {
             drop((noted, catalog));
             return Box::pin(self.run_with_sequence_values(statement, numbers)).await;
@@ -256,10 +259,10 @@ impl Session {
             Box::pin(time_zone_log::omit_if_nontransactional(&self.exec, &mut noted, &catalog))
                 .await;
         }
-        let stopped = noted.timed && self.exec.pin_timestamp()?;
+        let stopped = noted.timed && self.exec.variables.pin_timestamp()?;
         let own_checks = noted.server_checks.apply(&mut self.exec).inspect_err(|_| {
             if stopped {
-                self.exec.unpin_timestamp();
+                self.exec.variables.unpin_timestamp();
             }
         })?;
         let is_unlimited = matches!(
@@ -269,10 +272,12 @@ impl Session {
                 | Plan::Ddl(_)
                 | Plan::Session(SessionStatement::Call { .. })
         );
-        let lifted = is_unlimited.then(|| self.exec.lift_limits());
+        let lifted = is_unlimited.then(|| self.exec.variables.lift_limits());
         let mut ticket = rejection::ticket(&self.exec, &noted, &catalog);
         let is_watched = ticket.is_some();
-        self.exec.client.on_rejection = ticket.take_if(|_| rejection::is_forwarded(&noted.plan));
+        self.exec
+            .client
+            .confirm_rejection(ticket.take_if(|_| rejection::is_forwarded(&noted.plan)));
         let done = match noted.reading.take() {
             Some(read) => Box::pin(self.run_at_level((read, noted), statement, catalog)).await,
             None => self.run_plan(noted, statement, catalog).await,
@@ -284,10 +289,10 @@ impl Session {
             Box::pin(super::source_schema::after_change(&mut self.exec, source)).await;
         }
         if let Some(lifted) = lifted {
-            self.exec.restore_limits(lifted);
+            self.exec.variables.restore_limits(lifted);
         }
         if stopped {
-            self.exec.unpin_timestamp();
+            self.exec.variables.unpin_timestamp();
         }
         if is_watched { rejection::confirm(&mut self.exec, ticket, done).await } else { done }
     }
@@ -365,7 +370,7 @@ impl Session {
             self.template_off_worker(sql, StatementContext::default(), catalog, scratch).await?;
         if template.rewrite().is_none() {
             let privileged = self.check_template(&template, sql, catalog)?;
-            self.exec.state.set_privileged(privileged);
+            self.exec.state_mut().set_privileged(privileged);
         }
         Ok(template)
     }
@@ -389,7 +394,7 @@ impl Session {
         known: Option<&mut Option<CachedTemplate>>,
         catalog: &Arc<Catalog>,
     ) -> Result<AnnotatedPlan, PlanObstacle> {
-        if VariableHints::of(statement.sql, self.exec.mode).is_some() {
+        if VariableHints::of(statement.sql, self.exec.mode()).is_some() {
             let error =
                 SqlError::not_supported("SET_VAR hint", "SET the variable before the statement");
             return Err(PlanObstacle::Rewrite(Rewrite::SetVariables, error));
@@ -402,8 +407,8 @@ impl Session {
         let context = statement.context;
         let may_everything = self.is_exempt_from_checks(catalog);
         let view = SessionView {
-            database: self.exec.state.database(),
-            sql_mode: self.exec.mode,
+            database: self.exec.state().database(),
+            sql_mode: self.exec.mode(),
             allow_explicit_ids: self.exec.settings.allow_explicit_ids || context.is_write_step(),
         };
         let mut prepare =
@@ -430,7 +435,7 @@ impl Session {
         let (key, traits) = (template.digest().key, template.traits());
         let shown = if policy::is_ruled(template) { key } else { 0 };
         self.exec.registration.set_digest(shown, traits.writes || traits.locks);
-        let worker = self.exec.worker_slot.worker();
+        let worker = self.exec.connections.worker().worker();
         let of_rows = template.accesses_rows();
         self.exec.shared.statistics.is(worker, &mut self.exec.observed, template.digest(), of_rows);
         if !self.exec.governed.is_clear(catalog.epoch, key) {
@@ -442,10 +447,10 @@ impl Session {
             policy::read_from_replica(&mut self.exec);
         }
         if may_everything {
-            self.exec.state.set_privileged(true);
+            self.exec.state_mut().set_privileged(true);
         } else if context.needs_privileges() {
             let privileged = self.check_template(template, statement.sql, catalog);
-            self.exec.state.set_privileged(privileged.map_err(PlanObstacle::Refused)?);
+            self.exec.state_mut().set_privileged(privileged.map_err(PlanObstacle::Refused)?);
         }
         if template.traits().writes {
             index_lookup::require_repaired(template, catalog).map_err(PlanObstacle::Refused)?;
@@ -455,23 +460,23 @@ impl Session {
             {
                 return self.plan_steps(template, statement.sql, catalog, no_steps());
             }
-            self.exec.values.id_series = self.exec.id_series();
+            self.exec.values_mut().id_series = self.exec.variables.id_series();
         }
         match template.side_effects() {
             Some(called) => {
-                self.exec.function_variables = called.variables.join(",");
-                self.exec.state.set_volatile_variables(&called.system_variables);
+                self.exec.running.set_function_variables(&called.variables);
+                self.exec.state_mut().set_volatile_variables(&called.system_variables);
             }
-            None => self.exec.state.set_volatile_variables(&[]),
+            None => self.exec.state_mut().set_volatile_variables(&[]),
         }
         self.exec.shared.statistics.read_trace_comment(&mut self.exec.observed, statement.sql);
-        let limit = self.exec.state.variable("sql_select_limit");
-        self.exec.values.select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
+        let limit = self.exec.state().variable("sql_select_limit");
+        self.exec.values_mut().select_limit = limit.and_then(|limit| limit.as_str().parse().ok());
         let mut input = BindInput {
             sql: statement.sql,
             literals,
             params: statement.literals,
-            session: &self.exec.values,
+            session: self.exec.variables.values(),
             catalog,
             ids: None,
         };
@@ -525,7 +530,7 @@ impl Session {
             sql: statement.sql,
             literals: scratch.literals(),
             params: statement.literals,
-            session: &self.exec.values,
+            session: self.exec.variables.values(),
             catalog,
             ids: Some(ids),
         };

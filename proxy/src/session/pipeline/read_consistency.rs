@@ -100,7 +100,7 @@ impl Session {
     /// Returns the entry for a plain read under SERIALIZABLE, which may lock any row.
     pub(super) fn note_of_locking_read(&self, catalog: &Catalog) -> Option<WriteSetEntry> {
         if catalog.guards.is_empty()
-            || !self.exec.transaction.reads_lock(self.exec.state.is_serializable())
+            || !self.exec.transaction.reads_lock(self.exec.state().is_serializable())
         {
             return None;
         }
@@ -125,7 +125,7 @@ impl Session {
             None => done,
         };
         let done = super::rejection::confirm(&mut self.exec, None, done).await;
-        if !std::mem::take(&mut self.exec.must_reread) {
+        if !self.exec.running.take_reread() {
             return done;
         }
         let planned = self.plan_reread(&statement, 1);

@@ -56,7 +56,7 @@ pub(super) async fn confirm(
     ticket: Option<Box<Ticket>>,
     done: Result<(), Failure>,
 ) -> Result<(), Failure> {
-    exec.client.on_rejection = None;
+    exec.client.confirm_rejection(None);
     let is_discarded = exec.client.end_ticket().is_some();
     let is_confirmed = match (ticket, &done) {
         (Some(ticket), Err(Failure::Sql(error))) if is_rejection((error.number, error.state)) => {

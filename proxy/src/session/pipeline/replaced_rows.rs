@@ -22,15 +22,15 @@ pub(super) fn of_write(
     touches: &AccessSet,
 ) -> Vec<ReplacedRows> {
     let effects = template.effects(input.sql, &session.view(), input.catalog);
-    let has_settings = !expression_settings(&session.exec.state).is_empty();
+    let has_settings = !expression_settings(session.exec.state()).is_empty();
     if effects.is_none() && !has_settings {
         return Vec::new();
     }
 
-    let state = &session.exec.state;
+    let state = session.exec.state();
     // MySQL evaluates CHECK constraints in a compensation too, and the catalog does not list them.
     let has_expressions = |table: &Table| {
-        !session.exec.mode.is_mariadb() || table.generated_columns().next().is_some()
+        !session.exec.mode().is_mariadb() || table.generated_columns().next().is_some()
     };
     let zoned = touches.tables.iter().filter(|name| {
         input
@@ -65,12 +65,12 @@ fn condition(
     (template, input): (&Template, &BindInput<'_>),
     table: &Table,
 ) -> Option<String> {
-    let mode = session.exec.mode;
+    let mode = session.exec.mode();
     let values = Vec::from_iter(input.params.into_iter().flatten().map(|it| literal_sql(it, mode)));
     let sql = with_values(input.sql, mode, &values).ok()?;
     let keeps_variables = !template.traits().assigns_variables && template.side_effects().is_none();
     let variable = |name: &str| {
-        let value = session.exec.state.user_variable(name).filter(|_| keeps_variables)?;
+        let value = session.exec.state().user_variable(name).filter(|_| keeps_variables)?;
         value.as_str().parse().ok()
     };
     WriteStatement::of(&sql, &session.view(), input.catalog)?

@@ -19,12 +19,12 @@ fn only_reads(traits: StatementTraits) -> bool {
 /// it now reads from any.
 pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedStatement) -> bool {
     let PlannedStatement { catalog, plan } = planned;
-    let is_retry = std::mem::take(&mut exec.seen.lost_replica);
+    let is_retry = std::mem::take(&mut exec.connections.freshness().lost_replica);
     let noted = match plan {
         Ok(noted) => noted,
         Err(why) => {
             if why.may_write() {
-                exec.seen.ask_primary();
+                exec.connections.freshness().ask_primary();
             }
             return false;
         }
@@ -62,14 +62,18 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
         | Plan::Steps(_)
         | Plan::Ddl(_)
         | Plan::Session(_) => {
-            exec.seen.ask_primary();
+            exec.connections.freshness().ask_primary();
             return false;
         }
     };
     let now = Instant::now();
     let pools = exec.shared.pools.clone();
     let oldest = now.checked_sub(exec.settings.read_lag).unwrap_or(now);
-    let since = exec.seen.until(now).max(Some(pools.first_observed_at(catalog).unwrap_or(now)));
+    let since = exec
+        .connections
+        .freshness()
+        .until(now)
+        .max(Some(pools.first_observed_at(catalog).unwrap_or(now)));
     let since = since.map_or(oldest, |since| since.max(oldest));
     let (from, session) = (exec.settings.read_from, exec.registration.id);
     let reading = ReplicaRequest { from, catalog, session };
@@ -77,10 +81,10 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
     let mut readers: SmallVec<_, 4> = SmallVec::new();
     for target in targets {
         let Some(reader) = pools.reader(*target, reading) else {
-            exec.seen.ask_primary();
+            exec.connections.freshness().ask_primary();
             continue;
         };
-        let stays = exec.seen.last.contains(&(*target, reader.id()));
+        let stays = exec.connections.freshness().last.contains(&(*target, reader.id()));
         let since = if stays { since } else { now };
         let shows = reader.shows(since);
         readers.push((target, reader, since, shows));
@@ -88,12 +92,12 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
     let mut uses_replica = false;
     for (target, reader, since, shows) in readers {
         if shows || reader.wait_until_caught_up(since).await {
-            exec.seen.read(*target, reader.id());
+            exec.connections.freshness().read(*target, reader.id());
             *target = reader.id();
             uses_replica = true;
             exec.shared.metrics.replica_reads.increment(1);
         } else {
-            exec.seen.ask_primary();
+            exec.connections.freshness().ask_primary();
         }
     }
     if let Some(any) = any
@@ -109,8 +113,8 @@ pub(super) async fn lead_to_replicas(exec: &mut Executor, planned: &mut PlannedS
 /// Whether a read from replicas lost a server before it sent anything. If so, its next attempt
 /// uses the primaries.
 pub(super) fn falls_back_to_primaries(exec: &mut Executor, done: &Result<(), Failure>) -> bool {
-    exec.seen.lost_replica = matches!(done, Err(Failure::Sql(error)) if error.is_server_loss())
+    exec.connections.freshness().lost_replica = matches!(done, Err(Failure::Sql(error)) if error.is_server_loss())
         && exec.client.may_restart()
         && exec.registration.kill.state().is_none();
-    exec.seen.lost_replica
+    exec.connections.freshness().lost_replica
 }

@@ -3,12 +3,10 @@
 //! request, and limits nesting.
 
 use super::planned::{AnnotatedPlan, PlannedStatement};
-use crate::{
-    execute::{client::Restart, statement::Statement},
-    session::{Session, statements::procedure::inner::last_error},
-};
-use shardline_error::{SqlError, failure::Failure};
+use crate::{execute::statement::Statement, session::Session};
+use shardline_error::failure::Failure;
 use shardline_model::er;
+use shardline_results::held::last_error;
 use shardline_router::{
     STACK_BYTES,
     plan::{Plan, Single, StatementTraits},
@@ -87,11 +85,9 @@ impl Session {
             _ => None,
         };
         self.exec.registration.kill.forget_restart();
-        let client = &mut self.exec.client;
-        client.restart = match traits.is_some_and(|it| !it.assigns_variables && !it.locks_names) {
-            true => Restart::Possible { unsent: client.connection.unsent() },
-            false => Restart::Impossible,
-        };
+        self.exec
+            .client
+            .allow_restart(traits.is_some_and(|it| !it.assigns_variables && !it.locks_names));
     }
 
     /// Runs a statement again if it was stopped for a restart; otherwise releases its output.
@@ -101,7 +97,7 @@ impl Session {
         statement: Statement<'_>,
         was_open: bool,
     ) -> Result<(), Failure> {
-        let held = self.exec.client.connection.take_held();
+        let held = self.exec.client.connection().take_held();
         let error = match &done {
             Err(Failure::Sql(error)) => Some(error.number),
             Err(Failure::Forwarded) => last_error(held.packets.clone()).map(|error| error.code),
@@ -116,8 +112,7 @@ impl Session {
             self.exec.shared.metrics.count_retry();
             return Box::pin(self.statement(statement, None, Instant::now())).await;
         }
-        self.exec.client.connection.queue_raw(&held.packets);
-        self.exec.client.connection.set_sequence(held.sequence);
+        self.exec.client.queue_held(&held);
         done
     }
 
@@ -129,9 +124,9 @@ impl Session {
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
         let was_open = self.exec.transaction.is_open() && !planned.may_end_transaction();
-        let outer = self.nest()?;
+        let outer = self.programs.nest()?;
         let done = with_stack(pin!(self.run_with_retries(planned, statement))).await;
-        self.nesting = outer;
+        self.programs.unnest(outer);
         match done {
             Err(Failure::Sql(error)) if was_open && !self.exec.transaction.is_open() => {
                 Err(error.with_its_transaction().into())
@@ -150,30 +145,28 @@ impl Session {
         // A statement that contains other statements never runs twice.
         let is_plain = !planned.may_end_transaction();
         let began = Instant::now();
-        let variables = (own && planned.assigns_before_commit()).then(|| self.exec.state.clone());
+        let variables = (own && planned.assigns_before_commit()).then(|| self.exec.state().clone());
         let (mut repeats, mut rereads, mut falls_back) = (0, 0, false);
         loop {
             let is_read = !planned.is_silent_write();
             let is_held = planned.returns_early();
             if is_held {
-                self.exec.client.connection.hold(RETURNED_BYTES_MAX, Overflow::Send);
+                self.exec.client.connection().hold(RETURNED_BYTES_MAX, Overflow::Send);
             }
             let done = self.run_planned_once(planned, statement).await;
             if !self.exec.transaction.is_transactional() {
                 // The statement may have failed before its commit.
-                self.exec.written.unlocked = Default::default();
+                self.exec.connections.written_mut().unlocked = Default::default();
             }
             if is_held && self.release_returned_rows(&done).await? {
                 return done;
             }
-            if std::mem::take(&mut self.exec.must_reread)
-                && (self.exec.transaction.is_open() || !was_open)
-            {
+            if self.exec.running.take_reread() && (self.exec.transaction.is_open() || !was_open) {
                 rereads += 1;
                 planned = self.plan_reread(&statement, rereads);
                 continue;
             }
-            self.exec.values.falls_back = false;
+            self.exec.values_mut().falls_back = false;
             if let Err(Failure::Sql(error)) = &done
                 && error.is_fallback()
                 && is_plain
@@ -185,7 +178,7 @@ impl Session {
                     self.exec.shared.metrics.unmerged();
                 }
                 falls_back = true;
-                self.exec.values.falls_back = true;
+                self.exec.values_mut().falls_back = true;
                 planned = self.planned(&statement, None);
                 continue;
             }
@@ -211,14 +204,14 @@ impl Session {
             if is_victim {
                 kill.rearm();
             }
-            variables.iter().for_each(|before| self.exec.state.clone_from(before));
+            variables.iter().for_each(|before| self.exec.state_mut().clone_from(before));
             let most = PAUSE_MS_MAX << repeats.min(4);
             repeats += 1;
             self.exec.shared.metrics.count_retry();
             tracing::debug!(outcome = ?done, repeats, "retrying a statement");
             let pause = RandomState::new().hash_one(repeats) % most;
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            self.exec.values.falls_back = falls_back;
+            self.exec.values_mut().falls_back = falls_back;
             planned = self.planned(&statement, None);
         }
     }
@@ -226,29 +219,15 @@ impl Session {
     /// Sends the held rows of a write, unless it has failed. Returns whether the client has any.
     async fn release_returned_rows(&mut self, done: &Result<(), Failure>) -> Result<bool, Failure> {
         let client = &mut self.exec.client;
-        let held = client.connection.take_held();
+        let held = client.connection().take_held();
         if matches!(done, Err(Failure::Sql(_))) {
             return Ok(held.overflown);
         }
-        client.connection.queue_raw(&held.packets);
-        client.connection.set_sequence(held.sequence);
+        client.queue_held(&held);
         client.flush(&self.exec.registration.kill).await?;
         Ok(true)
     }
-
-    /// Counts a level and returns the previous count, which the caller restores when it is done.
-    pub(crate) fn nest(&mut self) -> Result<u16, SqlError> {
-        let outer = self.nesting;
-        if outer >= NESTING_MAX {
-            return Err(SqlError::nested_too_deeply(NESTING_MAX));
-        }
-        self.nesting += 1;
-        Ok(outer)
-    }
 }
-
-/// Above the 255 levels that `max_sp_recursion_depth` allows.
-const NESTING_MAX: u16 = 300;
 
 /// Polls a nested statement on a new stack if the outer ones have used half of this one.
 fn with_stack<F: Future>(mut statement: Pin<&mut F>) -> impl Future<Output = F::Output> {

@@ -34,7 +34,7 @@ impl Session {
             }
             Rewrite::SetVariables => {
                 drop(catalog);
-                let hints = VariableHints::of(statement.sql, self.exec.mode).ok_or(error)?;
+                let hints = VariableHints::of(statement.sql, self.exec.mode()).ok_or(error)?;
                 let plain = Statement { sql: &hints.sql, ..statement };
                 Box::pin(self.set_for(&hints.assignments, plain)).await
             }
@@ -54,7 +54,7 @@ impl Session {
             }
             Rewrite::Normalize => {
                 drop(catalog);
-                let text = normalize::normalize(statement.sql, self.exec.mode);
+                let text = normalize::normalize(statement.sql, self.exec.mode());
                 let text = text.map_err(|refusal| SqlError::refused(&refusal))?;
                 self.statement(Statement { sql: &text, ..statement }, None, Instant::now()).await
             }
@@ -78,8 +78,8 @@ impl Session {
             return Ok(Cow::Borrowed(statement.sql));
         };
         let values: Vec<_> =
-            literals.iter().map(|literal| literal_sql(literal, self.exec.mode)).collect();
-        Ok(Cow::Owned(with_values(statement.sql, self.exec.mode, &values)?))
+            literals.iter().map(|literal| literal_sql(literal, self.exec.mode())).collect();
+        Ok(Cow::Owned(with_values(statement.sql, self.exec.mode(), &values)?))
     }
 
     /// Runs a statement whose privileges are checked, with its system tables replaced.

@@ -35,7 +35,7 @@ fn executed(session: &Session, id: u32, payload: &[u8]) -> Option<Vec<u8>> {
     let types = prepared.types.as_deref();
     let execute = Execute::decode(payload, prepared.parameters, types, &prepared.long).ok()?;
     let types = types.unwrap_or_default();
-    let literals = parameters::literals(types, &execute.values, session.exec.mode.utf8);
-    let texts = literals.iter().map(|value| literal_text(value, session.exec.mode));
-    with_values(&prepared.sql, session.exec.mode, &texts.collect::<Vec<_>>()).ok()
+    let literals = parameters::literals(types, &execute.values, session.exec.mode().utf8);
+    let texts = literals.iter().map(|value| literal_text(value, session.exec.mode()));
+    with_values(&prepared.sql, session.exec.mode(), &texts.collect::<Vec<_>>()).ok()
 }

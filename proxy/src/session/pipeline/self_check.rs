@@ -53,11 +53,11 @@ pub(super) async fn read_twice(
     catalog: Arc<Catalog>,
 ) -> Result<(), Failure> {
     let shards: Vec<ShardId> = catalog.shards.keys().copied().collect();
-    exec.in_use = Some(catalog);
+    exec.running.hold_catalog(catalog);
     exec.transaction.begin_read();
-    exec.result_checksum = Some(Box::new(ResultChecksum::new(&scatter.merge)));
+    exec.running.replace_checksum(Some(ResultChecksum::new(&scatter.merge)));
     let run = exec.run_scatter(scatter, statement).await;
-    let result_checksum = exec.result_checksum.take();
+    let result_checksum = exec.running.replace_checksum(None);
     let mut lost: Option<ClientLost> = None;
     if let (Ok(()), Some(result_checksum), true) =
         (&run, result_checksum, exec.transaction.is_transactional())
@@ -81,7 +81,7 @@ pub(super) async fn read_twice(
         // The response has already been sent.
         let _ = exec.finish(finish).await;
     }
-    exec.in_use = None;
+    exec.running.release_catalog();
     match lost {
         Some(lost) => Err(lost.into()),
         None => run,

@@ -33,18 +33,19 @@ impl ServerChecks {
             return Ok(None);
         }
         let own = OwnChecks {
-            foreign_key_checks: exec.state.variable(FOREIGN_KEY_CHECKS).cloned(),
-            mark: exec.state.user_variable(ROW_BY_ROW).cloned().unwrap_or_else(SqlLiteral::null),
+            foreign_key_checks: exec.state().variable(FOREIGN_KEY_CHECKS).cloned(),
+            mark: exec.state().user_variable(ROW_BY_ROW).cloned().unwrap_or_else(SqlLiteral::null),
         };
 
-        let mut set = exec.state.set_variable(FOREIGN_KEY_CHECKS, SqlLiteral::integer(0));
+        let mut set = exec.state_mut().set_variable(FOREIGN_KEY_CHECKS, SqlLiteral::integer(0));
         if self == Self::None {
-            set =
-                set.and_then(|()| exec.state.set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1)));
+            set = set.and_then(|()| {
+                exec.state_mut().set_user_variable(ROW_BY_ROW, SqlLiteral::integer(1))
+            });
         }
         if let Err(error) = set {
             own.restore(exec);
-            return Err(SqlError::internal(error.to_string()));
+            return Err(error.into());
         }
         Ok(Some(own))
     }
@@ -53,10 +54,10 @@ impl ServerChecks {
 impl OwnChecks {
     /// The values were stored before, so they fit.
     pub(super) fn restore(self, exec: &mut Executor) {
-        drop(exec.state.set_user_variable(ROW_BY_ROW, self.mark));
+        drop(exec.state_mut().set_user_variable(ROW_BY_ROW, self.mark));
         match self.foreign_key_checks {
-            Some(value) => drop(exec.state.set_variable(FOREIGN_KEY_CHECKS, value)),
-            None => exec.state.set_variable_default(FOREIGN_KEY_CHECKS),
+            Some(value) => drop(exec.state_mut().set_variable(FOREIGN_KEY_CHECKS, value)),
+            None => exec.state_mut().set_variable_default(FOREIGN_KEY_CHECKS),
         }
     }
 }

@@ -56,7 +56,7 @@ impl MetadataLocks {
         catalog: &Catalog,
     ) -> Result<Vec<TableName>, Failure> {
         let SourceCheck { source, keeper, .. } = check;
-        let has_table_locks = session.exec.sources.uses_locks_on(source);
+        let has_table_locks = session.exec.connections.sources().uses_locks_on(source);
         // Under LOCK TABLES, no table can be created.
         if keeper == Keeper::None || (keeper == Keeper::Aside && has_table_locks) {
             return Ok(Vec::new());
@@ -67,7 +67,7 @@ impl MetadataLocks {
         let tables = match keeper {
             _ if has_table_locks => TableLocks::default(),
             Keeper::Aside => TableLocks::of_query(&needs),
-            _ => TableLocks::of(sql, session.exec.mode, &needs),
+            _ => TableLocks::of(sql, session.exec.mode(), &needs),
         };
         let mut functions = Vec::new();
         for lookup in named.next_lookups(&[]) {
@@ -112,9 +112,8 @@ impl MetadataLocks {
         let exec = &mut session.exec;
         if check.keeper == Keeper::Aside {
             let (name, seconds) = LOCK_WAIT;
-            self.lock_wait = Some(exec.state.variable(name).cloned());
-            let set = exec.state.set_variable(name, SqlLiteral::integer(seconds));
-            set.map_err(|error| SqlError::internal(error.to_string()))?;
+            self.lock_wait = Some(exec.state().variable(name).cloned());
+            exec.state_mut().set_variable(name, SqlLiteral::integer(seconds))?;
             self.aside = Some(exec.connection_outside_transaction(check.source).await?);
             return Ok(self.query(session, check.source, "START TRANSACTION").await??);
         }
@@ -126,11 +125,11 @@ impl MetadataLocks {
         exec.transaction.begin_statement();
         self.has_own_transaction = true;
         // Even at SERIALIZABLE, an autocommit query locks no rows.
-        if !writes && exec.transaction.reads_lock(exec.state.is_serializable()) {
+        if !writes && exec.transaction.reads_lock(exec.state().is_serializable()) {
             exec.transaction.keep_snapshots();
         }
         if check.keeper != Keeper::Load {
-            exec.client.connection.hold(HELD_BYTES_MAX, Overflow::Send);
+            exec.client.connection().hold(HELD_BYTES_MAX, Overflow::Send);
             self.holds_response = true;
         }
         Ok(())
@@ -182,7 +181,7 @@ impl MetadataLocks {
     ) -> Result<(), Failure> {
         self.aside.into_iter().for_each(roll_back_in_background);
         if let Some(own) = self.lock_wait {
-            session.exec.state.restore_variable(LOCK_WAIT.0, own);
+            session.exec.state_mut().restore_variable(LOCK_WAIT.0, own);
         }
         if !self.has_own_transaction {
             return done;
@@ -193,7 +192,7 @@ impl MetadataLocks {
         if !self.holds_response {
             return done;
         }
-        let connection = &mut session.exec.client.connection;
+        let connection = session.exec.client.connection();
         let held = connection.take_held();
         match done {
             Err(Failure::Sql(_)) if has_responded && held.overflown => {

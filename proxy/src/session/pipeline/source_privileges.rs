@@ -13,8 +13,9 @@ use crate::{
 use futures_util::future::BoxFuture;
 use shardline_backend::state::Names;
 use shardline_codec::built_in_functions::Resolution;
-use shardline_ddl::{memo::SchemaVersion, shard::definition::texts};
+use shardline_ddl::shard::definition::texts;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{
     catalog::Catalog,
     definer::{Definer, SqlSecurity},
@@ -250,7 +251,7 @@ impl SourceCheck {
             return Ok(true);
         };
 
-        let mode = session.exec.mode.changed_to(sql_mode).unwrap_or(session.exec.mode);
+        let mode = session.exec.mode().changed_to(sql_mode).unwrap_or(session.exec.mode());
         let security = Clauses::of(create.as_bytes(), mode).security;
         if security != Some(SqlSecurity::Invoker) {
             current.set_opaque_function(name);

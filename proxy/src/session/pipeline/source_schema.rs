@@ -9,7 +9,6 @@ use shardline_backend::{
 };
 use shardline_ddl::{
     information_schema::{collation_sql, columns_sql, definition, view_collation_sql},
-    memo::{SchemaVersion, announce_routine_change},
     shard::definition::texts,
     statement,
 };
@@ -17,6 +16,7 @@ use shardline_error::{
     SqlError,
     failure::{BackendFailure, Failure},
 };
+use shardline_meta_client::memo::{SchemaVersion, announce_routine_change};
 use shardline_model::{
     catalog::{Catalog, Column},
     id::ShardId,
@@ -46,7 +46,7 @@ pub(super) fn changed_source(plan: &Plan, catalog: &Catalog) -> Option<ShardId> 
 pub(super) async fn after_change(exec: &mut Executor, source: ShardId) {
     announce_routine_change(&exec.shared.meta).await;
 
-    let Some(database) = exec.state.database().map(str::to_owned) else { return };
+    let Some(database) = exec.state().database().map(str::to_owned) else { return };
     let is_imported = exec
         .catalog()
         .import_routes()
@@ -56,7 +56,7 @@ pub(super) async fn after_change(exec: &mut Executor, source: ShardId) {
             .await
             .is_ok_and(|found| found.rows.is_empty())
     {
-        exec.state.set_database(None);
+        exec.state_mut().set_database(None);
         exec.registration.set_database(None);
     }
 }
@@ -72,7 +72,7 @@ pub(super) async fn with_current_views(
     let (mut collations, mut visited) = (ViewCollations::default(), Vec::new());
     let mut has_replaced = false;
     loop {
-        let reached = expand::reached_views(sql, exec.mode, exec.state.database(), &current);
+        let reached = expand::reached_views(sql, exec.mode(), exec.state().database(), &current);
         let Some(mut view) = reached.iter().find(|it| !visited.contains(&it.id)).copied().cloned()
         else {
             // The plan was for a view whose name a table has taken.

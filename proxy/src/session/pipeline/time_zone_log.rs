@@ -8,7 +8,7 @@ use shardline_router::template::{BindInput, Template};
 
 /// Whether MySQL's replicas need the session's time zone to apply what the statement writes.
 pub(super) fn is_needed(session: &Session, template: &Template, input: &BindInput<'_>) -> bool {
-    if session.exec.mode.is_mariadb() || !template.traits().writes {
+    if session.exec.mode().is_mariadb() || !template.traits().writes {
         return false;
     }
     session.tables_written(template, input).any(|table| table.depends_on_time_zone())

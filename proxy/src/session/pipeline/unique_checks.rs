@@ -12,10 +12,10 @@ pub(super) fn are_off(exec: &Executor) -> bool {
     let is_off = |value: &SqlLiteral| {
         ["0", "OFF"].iter().any(|it| value.plain_text().eq_ignore_ascii_case(it))
     };
-    exec.state.variable(NAME).is_some_and(is_off) && exec.mode.is_mariadb()
+    exec.state().variable(NAME).is_some_and(is_off) && exec.mode().is_mariadb()
 }
 
 /// Sets the variable, which the session has already, so that it fits.
 pub(super) fn set(exec: &mut Executor, is_on: bool) {
-    let _ = exec.state.set_variable(NAME, SqlLiteral::integer(is_on.into()));
+    let _ = exec.state_mut().set_variable(NAME, SqlLiteral::integer(is_on.into()));
 }

@@ -59,7 +59,7 @@ pub(super) fn register_now(exec: &mut Executor, note: &WriteSetEntry) -> bool {
         && note.touches.as_ref().is_some_and(|it| it.sources.is_none())
         && distributed.announcements().covers(checks.iter().map(|(shard, _)| *shard));
     if is_ready {
-        exec.written.unlocked.add(distributed, checks);
+        exec.connections.written_mut().unlocked.add(distributed, checks);
     }
     is_ready
 }
@@ -72,7 +72,7 @@ pub(super) async fn register(exec: &mut Executor, note: &WriteSetEntry) -> Resul
     let distributed = exec.shared.distributed.clone();
     let ended = exec.await_interruptibly(distributed.until_ended(checks)).await?;
     ended.map_err(|shard| SqlError::locked_by_transaction(&exec.shard_name(shard)))?;
-    exec.written.unlocked.add(&distributed, checks);
+    exec.connections.written_mut().unlocked.add(&distributed, checks);
     Ok(())
 }
 

@@ -24,8 +24,9 @@ pub(super) fn uses(
     input: &BindInput<'_>,
 ) -> Vec<UnloggedUse> {
     let exec = &session.exec;
-    let recomputes = !exec.mode.is_mariadb() || exec.mode.server_version >= MARIADB_RECOMPUTES_FROM;
-    if !recomputes || !template.traits().writes || exec.state.variables().next().is_none() {
+    let recomputes =
+        !exec.mode().is_mariadb() || exec.mode().server_version >= MARIADB_RECOMPUTES_FROM;
+    if !recomputes || !template.traits().writes || exec.state().variables().next().is_none() {
         return Vec::new();
     }
 
@@ -33,7 +34,7 @@ pub(super) fn uses(
     // A definition has the mode of each WEEK(), but not that of an EXTRACT().
     let is_read = |it: &&UnloggedVariable| it.is_fixed_at_open || it.operator == "(week from";
     for variable in UNLOGGED_VARIABLES.iter().filter(is_read) {
-        let Some(value) = exec.state.variable(variable.name).map(|it| it.plain_text()) else {
+        let Some(value) = exec.state().variable(variable.name).map(|it| it.plain_text()) else {
             continue;
         };
         if exec.shared.distributed.server_defaults.is_default(variable.name, &value)

@@ -2,8 +2,9 @@
 
 use super::source_schema;
 use crate::{execute::statement::Statement, session::Session};
-use shardline_ddl::{information_schema::view_collation_sql, memo::SchemaVersion};
+use shardline_ddl::information_schema::view_collation_sql;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::catalog::{Catalog, Table};
 use shardline_passthrough::source_of;
 use shardline_router::{
@@ -27,18 +28,18 @@ impl Session {
         };
         self.check_text(statement.sql, &catalog)?;
         let verbs = ["INSERT", "REPLACE", "UPDATE", "DELETE"];
-        if Lexer::tokenize(statement.sql, self.exec.mode)
+        if Lexer::tokenize(statement.sql, self.exec.mode())
             .is_ok_and(|tokens| verbs.iter().any(|verb| tokens.is_keyword(0, verb)))
         {
             // Let a server check that the view is updatable.
             self.prepare_on_shard(statement.sql, &catalog).await?;
         }
         drop(catalog);
-        let aside = is_hidden.then(|| std::mem::take(&mut self.exec.temporary));
+        let aside = is_hidden.then(|| std::mem::take(self.exec.connections.temporary_mut()));
         let inlined = Statement { sql: &text, context: statement.context.checked(), ..statement };
         let done = self.statement(inlined, None, Instant::now()).await;
         if let Some(temporary) = aside {
-            self.exec.temporary = temporary;
+            *self.exec.connections.temporary_mut() = temporary;
         }
         done
     }
@@ -58,17 +59,17 @@ impl Session {
             None => (catalog.clone(), self.view_collations(sql, catalog).await?),
         };
         let catalog = &catalog;
-        self.exec.state.names().collation().clone_into(&mut collations.connection);
+        self.exec.state().names().collation().clone_into(&mut collations.connection);
 
         let reading = InlineContext {
-            database: self.exec.state.database(),
-            mode: self.exec.mode,
-            utf8: self.exec.state.names().client_is_utf8(),
-            catalog: &self.exec.temporary.over_all(catalog),
+            database: self.exec.state().database(),
+            mode: self.exec.mode(),
+            utf8: self.exec.state().names().client_is_utf8(),
+            catalog: &self.exec.temporary().over_all(catalog),
             collations: &collations,
         };
         // The statement needs neither the temporary tables nor their connection.
-        let is_apart = self.exec.temporary.is_any()
+        let is_apart = self.exec.temporary().is_any()
             && catalog.under.is_none()
             && !self.exec.transaction.is_transactional();
         let written = match expand::inline_views(sql, &reading) {
@@ -77,7 +78,7 @@ impl Session {
             written => written.map(|text| (text, false)),
         };
         if let Ok((text, _)) = &written {
-            Box::pin(self.prepare_collations(text)).await;
+            Box::pin(self.interpreter().prepare_collations(text)).await;
         }
         Ok(written.map_err(|refusal| SqlError::refused(&refusal)))
     }
@@ -88,7 +89,7 @@ impl Session {
         catalog: &Catalog,
     ) -> Result<ViewCollations, Failure> {
         let mut collations = ViewCollations::default();
-        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        let (mode, database) = (self.exec.mode(), self.exec.state().database());
         for view in expand::views_with_strings(sql, mode, database, catalog) {
             let collation = Box::pin(self.view_collation(view, catalog)).await?;
             collations.views.extend(collation.map(|it| (view.id, it)));

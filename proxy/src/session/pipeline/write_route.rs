@@ -69,18 +69,18 @@ impl Session {
             return Ok(false);
         }
         let mut written = template.written_tables().iter();
-        if let Some(table) = written.find(|table| self.running_writes.in_use.contains(table)) {
+        if let Some(table) = written.find(|table| self.programs.is_triggering(table)) {
             return Err(SqlError::table_in_use(&table.table));
         }
 
         let effects = template.effects(statement.sql, &self.view(), catalog);
-        if self.exec.temporary.is_any() && self.exec.state.checks_foreign_keys() {
+        if self.exec.temporary().is_any() && self.exec.state().checks_foreign_keys() {
             hidden_tables::check(&self.exec, (template, statement.sql), effects)?;
         }
         let Some(effects) = effects.filter(|it| !it.is_load) else { return Ok(false) };
         if effects.fires_in_proxy
             || !effects.checks_in_proxy
-            || !self.exec.state.checks_foreign_keys()
+            || !self.exec.state().checks_foreign_keys()
         {
             return Ok(effects.fires_in_proxy);
         }
@@ -89,7 +89,7 @@ impl Session {
             effects.local_parent_columns.as_ref().filter(|_| template.side_effects().is_none());
         let Some(pairs) = pairs else { return Ok(true) };
         let write = WriteStatement::of(&self.with_literals(statement)?, &self.view(), catalog);
-        Ok(!write.is_some_and(|it| has_local_parents(&it, pairs, self.exec.mode)))
+        Ok(!write.is_some_and(|it| has_local_parents(&it, pairs, self.exec.mode())))
     }
 
     /// Returns what the servers do for a write with this plan; `None` if it needs its steps instead.
@@ -108,7 +108,7 @@ impl Session {
         let Some(effects) = template.effects(input.sql, &self.view(), catalog) else {
             return Some(ServerChecks::All);
         };
-        let checks = self.exec.state.checks_foreign_keys();
+        let checks = self.exec.state().checks_foreign_keys();
 
         // After an unlogged change, the shard must never be compensated: it is the only one written, or
         // the anchor because its write set is unknown.

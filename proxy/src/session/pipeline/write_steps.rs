@@ -11,28 +11,15 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use host::SessionHost;
-use shardline_backend::state::SqlLiteral;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::catalog::{Catalog, Table};
+use shardline_programs::calls;
 use shardline_router::{
-    plan::TableName,
     write_plan::WritePlan,
     write_statement::{WriteBody, WriteStatement},
 };
-use shardline_rowwise::{Request, Settings, calls};
+use shardline_rowwise::{Request, Settings};
 use std::sync::Arc;
-
-/// The state of the writes whose steps a session is running.
-#[derive(Debug, Default)]
-pub(crate) struct RunningWrites {
-    /// The tables whose triggers are running, which those must not write.
-    pub(crate) in_use: Vec<TableName>,
-    /// How many [`StatementScope`]s are open.
-    pub(crate) scopes: usize,
-    /// The `time_zone` that a trigger has set. It applies once the write ends, whose timestamps are
-    /// local times of the earlier zone. The inner `None` is the default zone.
-    pub(crate) next_zone: Option<Option<SqlLiteral>>,
-}
 
 /// Makes several statements as atomic as one.
 pub(crate) struct StatementScope {
@@ -93,7 +80,7 @@ impl Session {
             return Err(self.refusal(error, statement.sql, statement.context, &catalog).await);
         };
         let calls_functions =
-            calls::has_calls(&sql, self.exec.mode, self.exec.state.database(), &catalog);
+            calls::has_calls(&sql, self.exec.mode(), self.exec.state().database(), &catalog);
         if calls_functions {
             self.refuse_built_in_names(&sql, &catalog).await?;
         }
@@ -119,8 +106,8 @@ impl Session {
         let known = detached(&catalog);
         drop(catalog);
         let settings = Settings {
-            mode: self.exec.mode,
-            checks_foreign_keys: self.exec.state.checks_foreign_keys(),
+            mode: self.exec.mode(),
+            checks_foreign_keys: self.exec.state().checks_foreign_keys(),
             calls_functions,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
@@ -144,16 +131,16 @@ impl Session {
         let tables = || request.plan.changes.iter().map(|it| &it.table);
         let observed = self.exec.observed.clone();
         let is_pinned = tables().any(|it| !it.triggers().is_empty() || it.depends_on_session())
-            && self.exec.pin_timestamp()?;
+            && self.exec.variables.pin_timestamp()?;
         let scope = self.begin_scope()?;
-        let outer_zone = self.running_writes.next_zone.take();
+        let outer_zone = self.programs.replace_next_zone(None);
 
         let mut host = SessionHost::new(self, &scope);
         let done = shardline_rowwise::run(&mut host, request).await;
         let response = host.finish();
 
-        if let Some(zone) = std::mem::replace(&mut self.running_writes.next_zone, outer_zone) {
-            self.exec.state.restore_variable("time_zone", zone);
+        if let Some(zone) = self.programs.replace_next_zone(outer_zone) {
+            self.exec.state_mut().restore_variable("time_zone", zone);
         }
         let now = self.exec.catalog();
         let mut done = done.map_err(Failure::from);
@@ -164,7 +151,7 @@ impl Session {
 
         let done = self.end_scope(scope, done).await;
         if is_pinned {
-            self.exec.unpin_timestamp();
+            self.exec.variables.unpin_timestamp();
         }
         self.exec.observed.counts_as(&observed);
         response.send(&mut self.exec, done?, request.statement, &statement)
@@ -172,9 +159,9 @@ impl Session {
 
     /// Has a server check a statement's names and syntax, once per statement digest.
     async fn validate(&mut self, sql: &[u8], catalog: &Catalog) -> Result<(), Failure> {
-        let version = shardline_ddl::memo::SchemaVersion::of(catalog);
+        let version = shardline_meta_client::memo::SchemaVersion::of(catalog);
         let key =
-            (self.exec.state.database().map(str::to_owned), self.scratch.digest().text.to_vec());
+            (self.exec.state().database().map(str::to_owned), self.scratch.digest().text.to_vec());
         if self.exec.shared.memos.valid_writes.get(version, &key).is_none() {
             self.prepare_on_shard(sql, catalog).await?;
             self.exec.shared.memos.valid_writes.put(version, key, ());
@@ -189,7 +176,7 @@ impl Session {
             true => self.exec.transaction.begin_statement(),
             false => savepoint = Some(self.exec.transaction.set_step_savepoint()?),
         }
-        self.running_writes.scopes += 1;
+        self.open_scopes += 1;
         Ok(StatementScope { savepoint })
     }
 
@@ -199,7 +186,7 @@ impl Session {
         scope: StatementScope,
         done: Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.running_writes.scopes -= 1;
+        self.open_scopes -= 1;
         let Some(savepoint) = scope.savepoint else { return self.exec.end_statement(done).await };
         let ended = self.exec.end_step_savepoint(savepoint, done.is_err()).await;
         done.and_then(|done| ended.map(|()| done))

@@ -83,7 +83,7 @@ impl Session {
             false => cut(&String::from_utf8_lossy(sql)),
             true => {
                 let mut digest = Digest::new();
-                let read = digest.scan(sql, self.exec.mode);
+                let read = digest.scan(sql, self.exec.mode());
                 read.map_or_else(
                     |_| String::new(),
                     |()| cut(&String::from_utf8_lossy(&digest.text)),
@@ -97,7 +97,7 @@ impl Session {
             via: "sql".to_owned(),
             source: self.host.clone(),
             operation: concern.name().to_owned(),
-            target: self.exec.state.database().unwrap_or_default().to_owned(),
+            target: self.exec.state().database().unwrap_or_default().to_owned(),
             request: format!("{}-{}", self.exec.registration.id, now.as_micros()),
             phase: AuditPhase::Asked,
             before: None,

@@ -71,7 +71,7 @@ pub(super) async fn show(
     let status =
         async { if files { binlog.status().await } else { binlog.caught_up(CATCH_UP_MAX).await } };
     let status = session.exec.await_interruptibly(status).await?.map_err(failed)?;
-    let mut table = columns(files, session.exec.mode.is_mariadb());
+    let mut table = columns(files, session.exec.mode().is_mariadb());
     for row in
         if files { status.binary_logs() } else { vec![status.master_status().map_err(failed)?] }
     {
@@ -82,7 +82,7 @@ pub(super) async fn show(
 
 /// Whether a statement is SHOW VARIABLES, and some of them are the cluster binlog's.
 pub(crate) fn shows_variables(session: &Session, sql: &[u8]) -> bool {
-    session.exec.catalog().has_binlog() && variables::is_shown(sql, session.exec.mode)
+    session.exec.catalog().has_binlog() && variables::is_shown(sql, session.exec.mode())
 }
 
 /// Runs such a statement.
@@ -108,13 +108,13 @@ pub(crate) async fn show_variables(
 /// What the binlog gets for a statement that changes a routine, trigger or event.
 pub(super) fn of_program(session: &Session, sql: &[u8]) -> Logged {
     let user = session.current_user().to_owned();
-    Logged::Statement { sql: with_definer(sql, session.exec.mode, &user), user }
+    Logged::Statement { sql: with_definer(sql, session.exec.mode(), &user), user }
 }
 
 /// Writes a statement that has changed an event. Other schema changes are jobs, which do that themselves.
 pub(super) async fn log(session: &Session, sql: &[u8]) -> Result<(), Failure> {
     let logged = of_program(session, sql);
-    let (binlog, settings) = (&session.exec.shared.binlog, of_state(&session.exec.state));
+    let (binlog, settings) = (&session.exec.shared.binlog, of_state(session.exec.state()));
     binlog.log(identity::new_id(), &logged, &settings, Vec::new()).await.map_err(|error| {
         let reason =
             format!("the statement has run, but may be missing from the cluster binlog: {error}");
@@ -138,7 +138,7 @@ pub(crate) async fn serve_replica(
         error => failed(error),
     };
     let variable = |name: &str| {
-        let mut all = exec.state.user_variables().filter(|(_, value)| !value.is_null());
+        let mut all = exec.state().user_variables().filter(|(_, value)| !value.is_null());
         all.find(|(known, _)| known.eq_ignore_ascii_case(name))
             .map(|(_, it)| it.plain_text().into_owned())
     };
@@ -148,7 +148,7 @@ pub(crate) async fn serve_replica(
     exec.registration.begin("Binlog Dump", b"", now);
     while let Some(events) = exec.await_interruptibly(dump.next()).await?.map_err(fatal)? {
         for event in events {
-            exec.client.connection.queue_with(|out| {
+            exec.client.connection().queue_with(|out| {
                 out.extend_from_slice(prefix);
                 out.extend_from_slice(&event);
             });
@@ -161,7 +161,7 @@ pub(crate) async fn serve_replica(
         }
     }
     let (ok, capabilities) =
-        (OkPacket::with_status(exec.status(Position::Only)), exec.client.capabilities);
-    exec.client.connection.queue_with(|out| response::encode_rows_end(&ok, capabilities, out));
+        (OkPacket::with_status(exec.status(Position::Only)), exec.client.capabilities());
+    exec.client.connection().queue_with(|out| response::encode_rows_end(&ok, capabilities, out));
     Ok(())
 }

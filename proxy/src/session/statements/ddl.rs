@@ -2,8 +2,11 @@
 
 mod host;
 
-use super::{audit_log::AuditCategory, implicit_commit::commit_before, procedure::inner::Response};
-use crate::{execute::Position, session::Session};
+use super::{audit_log::AuditCategory, implicit_commit::commit_before};
+use crate::{
+    execute::Position,
+    session::{Session, nested::Response},
+};
 use shardline_backend::BackendStatement;
 use shardline_ddl::{
     DdlSession,
@@ -63,14 +66,14 @@ impl Session {
             return Ok(());
         }
         // Jobs and the recycle bin use connections of their own.
-        if self.exec.state.is_read_only() {
+        if self.exec.state().is_read_only() {
             let text = b"Cannot execute statement in a READ ONLY transaction";
             return Err(SqlError::from_server(1792, *b"25006", text.to_vec()).into());
         }
         check_new_names(&ddl.kind)?;
         self.admit_schema_change(&ddl.kind).await?;
         let is_temporary =
-            |tables: &[TableName]| tables.iter().all(|one| self.exec.temporary.has(one));
+            |tables: &[TableName]| tables.iter().all(|one| self.exec.temporary().has(one));
         if matches!(&ddl.kind, DdlKind::DropTables { tables, .. } if is_temporary(tables)) {
             return self.define(ddl, sql, position).await;
         }
@@ -129,10 +132,10 @@ impl Session {
                     tables.filter(|table| !catalog.is_global_index(table.id)).count() as u64;
                 drop(catalog);
                 change::change_schema(self, ddl, deadline).await?;
-                if self.exec.state.database() == Some(name)
+                if self.exec.state().database() == Some(name)
                     && !self.exec.catalog().databases.contains_key(name)
                 {
-                    self.exec.state.set_database(None);
+                    self.exec.state_mut().set_database(None);
                     self.exec.registration.set_database(None);
                 }
                 self.forget_sequences();
@@ -148,7 +151,7 @@ impl Session {
             DdlKind::CreateDatabase { name, .. } => {
                 let is_new = !self.exec.catalog().databases.contains_key(name);
                 // MySQL counts a database that exists already, too.
-                affected_rows = u64::from(is_new || !self.exec.mode.is_mariadb());
+                affected_rows = u64::from(is_new || !self.exec.mode().is_mariadb());
                 change::change_schema(self, ddl, deadline).await?;
                 for problem in existing::register(&self.exec.shared.ddl, name, is_new).await {
                     self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, problem);
@@ -177,13 +180,13 @@ impl Session {
             Box::pin(change::colocate_awaiting(self, table, deadline)).await?;
         }
         let zone =
-            time_zone_warning(&self.exec.state, self.exec.mode, &self.exec.catalog(), &ddl.kind);
-        for warning in stopword_warning(&self.exec.state, &ddl.sql).into_iter().chain(zone) {
+            time_zone_warning(self.exec.state(), self.exec.mode(), &self.exec.catalog(), &ddl.kind);
+        for warning in stopword_warning(self.exec.state(), &ddl.sql).into_iter().chain(zone) {
             self.exec.diagnostics.push(Level::Warning, er::NOT_SUPPORTED_YET, warning);
         }
         self.exec.note_affected(affected_rows);
         let (warnings, session) =
-            (self.exec.diagnostics.count(), std::mem::take(&mut self.exec.tracked));
+            (self.exec.diagnostics.count(), std::mem::take(self.exec.client.tracked()));
         let mut ok = OkPacket::with_status(self.exec.status(position));
         if matches!(ddl.kind, DdlKind::DropDatabase { .. }) {
             ok.status = ok.status.union(Status::DB_DROPPED);
@@ -204,17 +207,17 @@ impl Session {
         let catalog = self.exec.catalog();
         if catalog.table(&table.database, &table.table).is_some() {
             exists_already(&mut self.exec, if_not_exists, SqlError::table_exists(&table.table))?;
-            self.exec.values.row_count = 0;
+            self.exec.values_mut().row_count = 0;
             return self.answer_ok_at(position);
         }
-        let own = self.exec.state.names().clone();
-        self.exec.state.set_names(own.in_utf8());
+        let own = self.exec.state().names().clone();
+        self.exec.state_mut().set_names(own.in_utf8());
         // A connection caches prepared statements by their text, with the columns of that time.
         let current = [format!("/* {} */ ", catalog.planned).as_bytes(), query].concat();
         let prepared = self.prepare_on_shard(&current, &catalog).await;
-        self.exec.state.set_names(own);
+        self.exec.state_mut().set_names(own);
         let names = names(&*prepared?)?;
-        let shard = match self.exec.temporary.home_of(query) {
+        let shard = match self.exec.temporary().home_of(query) {
             Some(home) => home,
             None => first_shard(&catalog)?,
         };
@@ -289,7 +292,7 @@ pub(crate) fn insert(
 
 /// Whether an ALTER TABLE of `child` references a name that a temporary table has.
 fn names_temporary_parent(session: &Session, child: &TableName, sql: &[u8]) -> bool {
-    let Ok(tokens) = Lexer::tokenize(sql, session.exec.mode) else { return false };
+    let Ok(tokens) = Lexer::tokenize(sql, session.exec.mode()) else { return false };
     let name = |at: usize| tokens.identifier(at).unwrap_or_default().into_owned();
     (0..tokens.len()).filter(|at| tokens.is_keyword(*at, "REFERENCES")).any(|at| {
         let (database, table) = match tokens.text(at + 2) {

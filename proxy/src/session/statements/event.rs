@@ -20,9 +20,9 @@ pub(super) async fn run(
     position: Position,
 ) -> Result<(), Failure> {
     let (user, database) =
-        (session.current_user().to_owned(), session.exec.state.database().map(str::to_owned));
+        (session.current_user().to_owned(), session.exec.state().database().map(str::to_owned));
     let context = Context {
-        mode: session.exec.mode,
+        mode: session.exec.mode(),
         database: database.as_deref(),
         user: &user,
         is_proxy: session.user == PEER_USER,
@@ -49,10 +49,17 @@ pub(super) async fn run(
     }
     match answer {
         Answer::Rows(table) => return session.exec.answer_table(&table, protocol, position),
-        Answer::Run(event) => session.run_event(&event).await?,
+        Answer::Run(event) => {
+            if !session.exec.catalog().users.contains_key(&event.definer) {
+                return Err(SqlError::no_such_definer(&event.definer).into());
+            }
+            session.become_account(&event.definer);
+            session.exec.values_mut().user = format!("{}@localhost", session.user);
+            session.interpreter().run_event(&event).await?;
+        }
         Answer::Done => {}
     }
-    session.exec.values.row_count = 0;
+    session.exec.values_mut().row_count = 0;
     session.answer_ok_at(position)
 }
 
@@ -62,7 +69,7 @@ pub(super) async fn keep_collation(
     database: &str,
     alter: &[u8],
 ) -> Result<(), Failure> {
-    let mode = session.exec.mode;
+    let mode = session.exec.mode();
     let sets_collation = Lexer::tokenize(alter, mode).is_ok_and(|tokens| {
         let words = ["CHAR", "CHARACTER", "CHARSET", "COLLATE"];
         (0..tokens.len()).any(|at| words.iter().any(|it| tokens.is_keyword(at, it)))
@@ -120,7 +127,7 @@ impl Host for EventHost<'_> {
             &event.body,
             &event.sql_mode,
             collation,
-            self.0.exec.mode.is_mariadb(),
+            self.0.exec.mode().is_mariadb(),
         )
     }
 

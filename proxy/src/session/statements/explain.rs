@@ -1,8 +1,11 @@
 //! EXPLAIN SHARDING: a plan's text form, plus estimates of the rows fetched to the compute node.
 //! EXPLAIN ANALYZE SHARDING: the measured steps of one execution.
 
-use super::{procedure::inner::inner, show::explain_statement};
-use crate::{execute::profile::Profile, session::Session};
+use super::show::explain_statement;
+use crate::{
+    execute::profile::Profile,
+    session::{Session, nested::inner},
+};
 use shardline_error::failure::Failure;
 use shardline_results::answer::{Protocol, Table};
 use shardline_router::{
@@ -19,7 +22,7 @@ impl Session {
     /// Explains a statement without running it. Sequence values in the plan are placeholders.
     pub(super) async fn explain(&mut self, sql: &[u8]) -> Result<Table, Failure> {
         let catalog = self.exec.catalog_of(sql);
-        let (snapshot, values) = (catalog.clone(), self.exec.values.clone());
+        let (snapshot, values) = (catalog.clone(), self.exec.values().clone());
         let is_checked = !self.needs_no_check(&catalog);
         let (plan, needs) = self
             .off_worker(sql, move |router, sql, view| {
@@ -60,10 +63,10 @@ impl Session {
     pub(super) async fn analyze(&mut self, sql: &[u8]) -> Result<Table, Failure> {
         let profile = Box::new(Profile::new());
         let meter = profile.meter.clone();
-        self.exec.profile = Some(profile);
+        self.exec.running.replace_profile(Some(profile));
         let run = self.held(inner(sql, Protocol::Text), DISCARDED_BYTES, Overflow::Drop);
         let done = meter.measure(run).await;
-        let profile = self.exec.profile.take();
+        let profile = self.exec.running.replace_profile(None);
         done?;
         Ok(profile.map_or_else(Profile::header, |profile| profile.table()))
     }

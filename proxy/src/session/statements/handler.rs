@@ -13,7 +13,7 @@ pub(super) async fn run(
     protocol: Protocol,
     position: Position,
 ) -> Result<(), Failure> {
-    let view = (session.exec.mode, session.exec.state.database());
+    let view = (session.exec.mode(), session.exec.state().database());
     let step = session.handlers.begin(sql, view, &session.exec.catalog())?;
     match step {
         Step::Done => {}
@@ -30,6 +30,6 @@ pub(super) async fn run(
             return session.exec.answer_table(&table, protocol, position);
         }
     }
-    session.exec.values.row_count = 0;
+    session.exec.values_mut().row_count = 0;
     session.answer_ok_at(position)
 }

@@ -84,11 +84,11 @@ impl Session {
         if statement.protocol == Protocol::Binary {
             return Err(SqlError::not_preparable().into());
         }
-        let can = self.exec.client.capabilities.contains(Capabilities::LOCAL_FILES);
+        let can = self.exec.client.capabilities().contains(Capabilities::LOCAL_FILES);
         if !self.exec.shared.settings().config.local_infile || !can {
             return Err(SqlError::local_infile_off().into());
         }
-        self.exec.client.connection.queue_with(|out| {
+        self.exec.client.connection().queue_with(|out| {
             out.put_u8(LOCAL_INFILE);
             out.put_slice(&load.file);
         });
@@ -165,7 +165,7 @@ impl Session {
 
     /// Reads the client's next packet. An empty one ends the file.
     async fn file_packet(&mut self, stops: bool) -> Result<Bytes, Failure> {
-        let connection = &mut self.exec.client.connection;
+        let connection = self.exec.client.connection();
         if let Some(packet) = connection.try_read_packet().map_err(ClientLost::from)? {
             return Ok(packet);
         }
@@ -227,7 +227,7 @@ impl Session {
         }
         let noted = note.unwrap_or_default();
         for part in &write.parts {
-            self.exec.written.note(part.shard, &noted)?;
+            self.exec.connections.written_mut().note(part.shard, &noted)?;
         }
         let done = self.exec.write_step(&write, &scans, &mut loading.steps).await?;
         let copies = write.affected == AffectedRows::Copies;
@@ -316,7 +316,7 @@ impl Session {
     fn answer_load(&mut self, loading: LoadState<'_>) {
         self.exec.note_affected(loading.affected);
         if let Some(id) = loading.first_id.filter(|_| loading.affected > 0) {
-            self.exec.values.last_insert_id = id;
+            self.exec.values_mut().last_insert_id = id;
         }
         let ok = OkPacket {
             affected_rows: loading.affected,

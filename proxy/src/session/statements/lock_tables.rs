@@ -165,7 +165,7 @@ impl Session {
     }
 
     fn lock_deadline(&self, wait_s: Option<u64>) -> Instant {
-        let set = self.exec.state.variable("lock_wait_timeout");
+        let set = self.exec.state().variable("lock_wait_timeout");
         let set = set.and_then(|literal| literal.as_str().parse().ok());
         let seconds = wait_s.or(set).unwrap_or(WAIT_S).min(WAIT_S);
         Instant::now() + Duration::from_secs(seconds)
@@ -180,7 +180,7 @@ impl Session {
         for LockedTable { name, writes } in tables {
             let TableName { database, table } = name;
             let system = shardline_router::reserved::is_system_database(database)
-                || self.exec.temporary.has(name);
+                || self.exec.temporary().has(name);
             let Some(known) = catalog.table(database, table) else {
                 match system {
                     true => continue,
@@ -208,6 +208,13 @@ impl Session {
         let waits = self.locks_in_the_way(locked, writes.then_some(written), catalog);
         let waits = waits.map_err(PlanObstacle::Refused)?;
         if waits.is_empty() { Ok(()) } else { Err(PlanObstacle::Locked(waits)) }
+    }
+
+    /// Rejects a change of a table on which the session itself holds a READ lock.
+    pub(super) fn check_own_lock(&self, name: &TableName) -> Result<(), SqlError> {
+        let catalog = self.exec.catalog();
+        let tables = Vec::from_iter(catalog.table(&name.database, &name.table).map(|it| it.id));
+        self.locks_in_the_way(&tables, Some(&tables), &catalog).map(drop)
     }
 
     /// Returns other sessions' conflicting locks. `written` is `None` for a plain read.

@@ -44,13 +44,15 @@ pub(super) async fn maintain_tables(
     position: Position,
 ) -> Result<(), Failure> {
     let shards = shards_of(exec, tables)?;
-    if is_optimize(sql, exec.mode) {
+    if is_optimize(sql, exec.mode()) {
         Box::pin(prepare_rebuild(exec, tables)).await?;
     }
-    if Lexer::tokenize(sql, exec.mode).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
+    if Lexer::tokenize(sql, exec.mode()).is_ok_and(|tokens| tokens.is_keyword(0, "REPAIR")) {
         let mut repaired = Table::of_text(&COLUMNS);
         for name in tables {
-            if !exec.temporary.has(name) && Box::pin(repair::repair_collations(exec, name)).await? {
+            if !exec.temporary().has(name)
+                && Box::pin(repair::repair_collations(exec, name)).await?
+            {
                 let table = format!("{}.{}", name.database, name.table);
                 let row =
                     [&table, "repair", "status", "OK: corrected the collations in the catalog"];
@@ -80,7 +82,7 @@ async fn prepare_rebuild(exec: &mut Executor, tables: &[TableName]) -> Result<()
     let catalog = Catalog::clone(&exec.catalog());
     for name in tables {
         let table = catalog.table(&name.database, &name.table);
-        let Some(table) = table.filter(|_| !exec.temporary.has(name)) else { continue };
+        let Some(table) = table.filter(|_| !exec.temporary().has(name)) else { continue };
         constant_defaults::check_optimize(exec, &catalog, table).await?;
         for (shard, _) in asked_shards(&exec.catalog()) {
             table_cache::reopen(&exec.shared.ddl, shard, table).await?;
@@ -121,7 +123,7 @@ pub(super) async fn checksum_tables(
         for (place, row) in answer.rows.into_iter().enumerate() {
             let row: Row = row.into_iter().map(|one| one.map(|one| one.to_vec())).collect();
             let counts = tables.get(place).is_some_and(|name| {
-                exec.temporary.has(name) || counts(&catalog, &name.database, &name.table, shard)
+                exec.temporary().has(name) || counts(&catalog, &name.database, &name.table, shard)
             });
             let text = row.get(1).and_then(Option::as_deref);
             let sum = text.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
@@ -130,7 +132,7 @@ pub(super) async fn checksum_tables(
             let sum = match table.filter(|table| {
                 counts
                     && catalog.check_table_not_moving(&table.database, &table.name).is_err()
-                    && !exec.temporary.has(&name_of(table))
+                    && !exec.temporary().has(&name_of(table))
             }) {
                 Some(table) if sum.is_some() => {
                     owned_checksum(exec, &catalog, table, shard).await?
@@ -206,9 +208,9 @@ async fn owned_checksum(
 /// table, whose privileges were not checked.
 fn shards_of(exec: &Executor, tables: &[TableName]) -> Result<Vec<(ShardId, String)>, SqlError> {
     let mut shards = asked_shards(&exec.catalog());
-    let mut temporary = tables.iter().filter(|name| exec.temporary.has(name));
+    let mut temporary = tables.iter().filter(|name| exec.temporary().has(name));
     if !tables.is_empty() && temporary.clone().count() == tables.len() {
-        shards.retain(|(shard, _)| exec.temporary.is_at(*shard));
+        shards.retain(|(shard, _)| exec.temporary().is_at(*shard));
     } else if let Some(name) =
         temporary.find(|name| exec.catalog().table(&name.database, &name.table).is_some())
     {

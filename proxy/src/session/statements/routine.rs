@@ -4,13 +4,12 @@ use super::binlog;
 use crate::session::Session;
 use shardline_ddl::{
     job::all_acknowledged,
-    memo::announce_routine_change,
     shard::triggers,
     spec::SchemaChangeSpec,
     statement::program::{self, Program},
 };
 use shardline_error::{SqlError, failure::Failure};
-use shardline_meta_client::{ProposeError, RejectionKind};
+use shardline_meta_client::{ProposeError, RejectionKind, memo::announce_routine_change};
 use shardline_model::{
     details::DETAILS_VERSION, er, function::FunctionDependencies, id::Epoch, sql::quote_qualified,
 };
@@ -63,7 +62,7 @@ impl Session {
                     found.require_absent()?;
                 }
                 let verb = if *or_replace { "CREATE OR REPLACE " } else { "CREATE " };
-                let definer = self.definer_of(Clauses::of(sql, self.exec.mode));
+                let definer = self.definer_of(Clauses::of(sql, self.exec.mode()));
                 // Servers never run a procedure, so they can keep its true definer.
                 let clause = definer
                     .as_ref()

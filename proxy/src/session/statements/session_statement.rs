@@ -57,7 +57,7 @@ impl Session {
                 return self.end_transaction(Verb::Rollback, chain, release, position).await;
             }
             SessionStatement::Savepoint { name } => {
-                let name = savepoint_names::canonical(&name, self.exec.mode);
+                let name = savepoint_names::canonical(&name, self.exec.mode());
                 if self.exec.transaction.savepoint(&name)? {
                     let sql = savepoint_sql(&self.exec.transaction.savepoint_name(&name));
                     if let Err(failure) = self.exec.on_branches(&sql).await {
@@ -69,22 +69,22 @@ impl Session {
             }
             SessionStatement::RollbackTo { name } => {
                 let missing = |_| SqlError::no_such_savepoint(&name);
-                let name = savepoint_names::canonical(&name, self.exec.mode);
+                let name = savepoint_names::canonical(&name, self.exec.mode());
                 self.exec.transaction.rollback_to(&name).map_err(missing)?;
-                self.exec.written.keep(self.exec.transaction.writers());
+                self.exec.connections.written_mut().keep(self.exec.transaction.writers());
                 let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&rollback_to_sql(&name)).await?;
             }
             SessionStatement::ReleaseSavepoint { name } => {
                 let missing = |_| SqlError::no_such_savepoint(&name);
-                let name = savepoint_names::canonical(&name, self.exec.mode);
+                let name = savepoint_names::canonical(&name, self.exec.mode());
                 self.exec.transaction.release_savepoint(&name).map_err(missing)?;
                 let name = self.exec.transaction.savepoint_name(&name);
                 self.exec.on_branches(&release_sql(&name)).await?;
             }
             SessionStatement::Prepare { name, text } => {
                 Box::pin(self.prepare_text(name, text)).await?;
-                self.exec.values.row_count = 0;
+                self.exec.values_mut().row_count = 0;
                 return self.answer_ok_saying("Statement prepared", position);
             }
             SessionStatement::Execute { name, arguments } => {
@@ -258,15 +258,15 @@ impl Session {
                 return self.exec.answer_table(&table, protocol, position);
             }
         }
-        self.exec.values.row_count = 0;
+        self.exec.values_mut().row_count = 0;
         self.answer_ok_at(position)
     }
 
     /// Returns `max_error_count`, or the server's default for it.
     fn conditions_shown(&self) -> usize {
         let set =
-            self.exec.state.variable("max_error_count").and_then(|one| one.as_str().parse().ok());
-        set.unwrap_or(if self.exec.mode.is_mariadb() { 64 } else { 1_024 })
+            self.exec.state().variable("max_error_count").and_then(|one| one.as_str().parse().ok());
+        set.unwrap_or(if self.exec.mode().is_mariadb() { 64 } else { 1_024 })
     }
 
     async fn end_transaction(
@@ -279,7 +279,7 @@ impl Session {
         self.exec.transaction.check_may_end()?;
         let finish = self.exec.transaction.finish(verb, if chain { Chain::Yes } else { Chain::No });
         self.exec.finish(finish).await?;
-        self.exec.values.row_count = 0;
+        self.exec.values_mut().row_count = 0;
         self.answer_ok_at(position)?;
         if release {
             self.exec.client.flush(&self.exec.registration.kill).await?;
@@ -320,7 +320,7 @@ impl Session {
             }
             SessionStatement::ShowJobs => self.jobs_columns(),
             SessionStatement::ShowBinlog { files } => {
-                binlog::columns(*files, self.exec.mode.is_mariadb()).columns
+                binlog::columns(*files, self.exec.mode().is_mariadb()).columns
             }
             SessionStatement::ShowTransactionStatus { .. } => transaction_status_columns().columns,
             SessionStatement::TransactionResolve { .. } => transaction_resolve_columns().columns,

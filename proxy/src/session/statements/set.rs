@@ -121,19 +121,19 @@ impl Session {
         policy::show_time_variables(&mut self.exec);
         if self.exec.settings.read_from != ReadFrom::Primary {
             // Earlier writes were not tracked, so assume that there were some.
-            self.exec.seen.ask_primary();
+            self.exec.connections.freshness().ask_primary();
             self.exec.shared.pools.want_readers(&self.exec.shared.meta.catalog());
         }
-        self.exec.values.read_consistency = self.exec.settings.read_consistency.name();
-        self.exec.values.read_from = self.exec.settings.read_from.name();
+        self.exec.values_mut().read_consistency = self.exec.settings.read_consistency.name();
+        self.exec.values_mut().read_from = self.exec.settings.read_from.name();
     }
 
     async fn set_autocommit(&mut self, on: bool) -> Result<(), Failure> {
         if on {
-            self.exec.state.set_variable_default("autocommit");
+            self.exec.state_mut().set_variable_default("autocommit");
         } else {
             let off = SqlLiteral::integer(0);
-            self.exec.state.set_variable("autocommit", off).map_err(state_error)?;
+            self.exec.state_mut().set_variable("autocommit", off).map_err(state_error)?;
         }
         match self.exec.transaction.set_autocommit(on) {
             Some(finish) => self.exec.finish(finish).await,
@@ -163,20 +163,26 @@ impl Session {
             };
             let mut made = false;
             let set = server
-                .apply(&mut connection, &self.exec.state, &mut made, &mut self.exec.tracked)
+                .apply(
+                    &mut connection,
+                    self.exec.variables.state(),
+                    &mut made,
+                    self.exec.client.tracked(),
+                )
                 .await;
             if made && matches!(&set, Err(BackendFailure::Told(_))) {
-                match self.exec.transaction.is_branch(shard) || self.exec.temporary.is_at(shard) {
-                    true => connection.note_applied(server.unsure(&self.exec.state)),
+                match self.exec.transaction.is_branch(shard) || self.exec.temporary().is_at(shard) {
+                    true => connection.note_applied(server.unsure(self.exec.state())),
                     false => connection.poison(),
                 }
             }
             let (state, mode) = self.exec.put_back(connection, set).await?;
-            self.exec.state = state;
+            *self.exec.state_mut() = state;
             self.take_over(&server.variables);
             policy::show_time_variables(&mut self.exec);
             if let Some(mode) = mode {
-                self.exec.mode = SqlMode { server_version: self.exec.mode.server_version, ..mode };
+                *self.exec.variables.mode_mut() =
+                    SqlMode { server_version: self.exec.mode().server_version, ..mode };
             }
             match server.client {
                 true => self.client_characters(),
@@ -184,7 +190,7 @@ impl Session {
             }
             let waits = server.variables.iter().any(|name| name == "wait_timeout");
             if waits {
-                let seconds = self.exec.state.variable("wait_timeout");
+                let seconds = self.exec.state().variable("wait_timeout");
                 let seconds = seconds.and_then(|literal| literal.as_str().parse().ok());
                 self.exec.settings.wait_timeout = seconds.map(Duration::from_secs);
             }
@@ -197,11 +203,11 @@ impl Session {
     fn take_over(&mut self, names: &[String]) {
         for name in names {
             let value =
-                self.exec.state.variable(name).map(|value| value.as_str().trim_matches('\''));
+                self.exec.state().variable(name).map(|value| value.as_str().trim_matches('\''));
             match (name.as_str(), value) {
                 ("last_insert_id" | "identity", Some(id)) => {
-                    self.exec.values.last_insert_id = id.parse().unwrap_or_default();
-                    self.exec.state.set_variable_default(name);
+                    self.exec.values_mut().last_insert_id = id.parse().unwrap_or_default();
+                    self.exec.state_mut().set_variable_default(name);
                 }
                 ("long_query_time", seconds) => {
                     let seconds = seconds.and_then(|text| text.parse().ok());

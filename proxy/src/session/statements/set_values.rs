@@ -1,11 +1,14 @@
 //! SET with values that depend on tables, session state, sequences or locks. An arbitrary server
 //! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
-use super::procedure::{inner::inner, subqueries};
-use crate::{execute::statement::Statement, session::Session};
+use crate::{
+    execute::statement::Statement,
+    session::{Session, nested::inner},
+};
 use shardline_backend::state::SqlLiteral;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::sql::quote_identifier;
+use shardline_programs::interpreter::with_subquery_locks;
 use shardline_results::answer::Protocol;
 use shardline_router::{
     call_dependencies::is_plain_value, plan::Assignment, variable_hints::parse_alike,
@@ -25,8 +28,8 @@ impl Session {
                 assignment
                 && !is_plain_value(
                     value.as_bytes(),
-                    self.exec.mode,
-                    self.exec.state.database(),
+                    self.exec.mode(),
+                    self.exec.state().database(),
                     &self.exec.catalog(),
                 )
             {
@@ -45,7 +48,7 @@ impl Session {
                 let set = self.set_plain(&plain).await;
                 for name in &names {
                     // A NULL cannot exceed any limit.
-                    let _ = self.exec.state.set_user_variable(name, SqlLiteral::null());
+                    let _ = self.exec.state_mut().set_user_variable(name, SqlLiteral::null());
                 }
                 set
             }
@@ -60,13 +63,13 @@ impl Session {
         let names: Vec<String> =
             names.iter().map(|name| format!("@{}", quote_identifier(name))).collect();
         let sql = format!("SELECT ({}) INTO {} LIMIT 1", values.join("), ("), names.join(", "));
-        let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values.found_rows);
+        let (observed, found_rows) = (self.exec.observed.clone(), self.exec.values().found_rows);
         let run = async |session: &mut Self, sql: &[u8]| {
             session.held(inner(sql, Protocol::Text), ANSWER_BYTES_MAX, Overflow::Drop).await
         };
-        let held = Box::pin(subqueries::evaluate(self, sql.as_bytes(), run)).await;
+        let held = Box::pin(with_subquery_locks(self, sql.as_bytes(), run)).await;
         self.exec.observed.counts_as(&observed);
-        self.exec.values.found_rows = found_rows;
+        self.exec.values_mut().found_rows = found_rows;
         held.map(drop).map_err(Failure::from)
     }
 
@@ -77,24 +80,24 @@ impl Session {
         statement: Statement<'_>,
     ) -> Result<(), Failure> {
         let (before, mode, settings) =
-            (self.exec.state.clone(), self.exec.mode, self.exec.settings.clone());
+            (self.exec.state().clone(), self.exec.mode(), self.exec.settings.clone());
         let done = match self.set(assignments).await {
-            Ok(()) if !parse_alike(self.exec.mode, mode) => Err(SqlError::not_supported(
+            Ok(()) if !parse_alike(self.exec.mode(), mode) => Err(SqlError::not_supported(
                 "SET STATEMENT sets an sql_mode that changes how the statement is parsed",
                 "SET SESSION sql_mode before the statement and restore it afterwards",
             )
             .into()),
             Ok(()) => {
-                self.exec.tracked.clear();
+                self.exec.client.tracked().clear();
                 Box::pin(self.statement(statement, None, Instant::now())).await
             }
             Err(failure) => Err(failure),
         };
         for assignment in assignments {
             let Assignment::Session { name, .. } = assignment else { continue };
-            self.exec.state.restore_variable(name, before.variable(name).cloned());
+            self.exec.state_mut().restore_variable(name, before.variable(name).cloned());
         }
-        self.exec.mode = mode;
+        *self.exec.variables.mode_mut() = mode;
         self.keep_settings(settings);
         done
     }

@@ -191,7 +191,7 @@ impl Session {
                 Err(failure) => return Err(failure),
             };
             let asked = async {
-                connection.apply(&self.exec.state).await?;
+                connection.apply(self.exec.state()).await?;
                 Ok::<_, BackendFailure>(connection.query_rows(sql, TextLimits::default()).await?)
             };
             let asked = asked.await;
@@ -254,7 +254,7 @@ impl Session {
         let registry = &self.exec.shared.registry;
         let running = registry.running();
         let questions = self.exec.shared.metrics.questions().to_string();
-        let tls = self.exec.client.connection.stream().tls_details();
+        let tls = self.exec.client.stream().tls_details();
         let (version, cipher) = tls.unwrap_or_default();
         let audited = self.exec.shared.distributed.findings.counts();
         let checks = &self.exec.shared.self_checks;
@@ -294,7 +294,7 @@ impl Session {
         let result = self.query_any_shard(sql.as_bytes()).await?;
         let shown = catalog
             .table(&name.database, &name.table)
-            .filter(|table| !table.is_view() && !self.exec.temporary.has(name));
+            .filter(|table| !table.is_view() && !self.exec.temporary().has(name));
         let clause =
             shown.and_then(|table| shardline_router::clause::of_table::clause_of(table, &catalog));
         let indexes = shown.into_iter().flat_map(|table| catalog.unique_global_indexes(table.id));
@@ -324,8 +324,8 @@ impl Session {
     /// Returns the session settings that affect parsing and planning.
     pub(crate) fn view(&self) -> SessionView<'_> {
         SessionView {
-            database: self.exec.state.database(),
-            sql_mode: self.exec.mode,
+            database: self.exec.state().database(),
+            sql_mode: self.exec.mode(),
             allow_explicit_ids: self.exec.settings.allow_explicit_ids,
         }
     }

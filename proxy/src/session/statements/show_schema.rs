@@ -64,14 +64,14 @@ impl Session {
     fn hide_unprivileged(&self, shown: &ShowTarget, sql: &[u8], table: &mut Table) {
         let catalog = self.exec.catalog();
         let rights = self.privileges(&catalog);
-        let Ok(tokens) = Lexer::tokenize(sql, self.exec.mode) else { return };
+        let Ok(tokens) = Lexer::tokenize(sql, self.exec.mode()) else { return };
         // The privileges for SHOW CREATE have been checked.
         if rights.is_all() || tokens.is_keyword(1, "CREATE") {
             return;
         }
 
         let named = shown_database(&tokens);
-        let database = named.as_deref().or(self.exec.state.database()).unwrap_or_default();
+        let database = named.as_deref().or(self.exec.state().database()).unwrap_or_default();
         table.rows.retain(|row| {
             let text = |at: usize| String::from_utf8_lossy(row[at].as_deref().unwrap_or_default());
             match shown {
@@ -81,7 +81,7 @@ impl Session {
                 ShowTarget::Triggers => {
                     rights.on(database, Some(&text(TRIGGER_TABLE))).contains(Privileges::TRIGGER)
                 }
-                ShowTarget::Columns(of) if !self.exec.temporary.has(of) => {
+                ShowTarget::Columns(of) if !self.exec.temporary().has(of) => {
                     sees_column(&rights, &of.database, &of.table, &text(0))
                 }
                 _ => true,
@@ -97,14 +97,14 @@ impl Session {
     /// Restores the bodies and definers of triggers as they were declared.
     fn show_triggers(&self, sql: &[u8], table: &mut Table) {
         trigger::show_plain(&mut table.rows);
-        let (catalog, Ok(tokens)) = (self.exec.catalog(), Lexer::tokenize(sql, self.exec.mode))
+        let (catalog, Ok(tokens)) = (self.exec.catalog(), Lexer::tokenize(sql, self.exec.mode()))
         else {
             return;
         };
         let named = (0..tokens.len())
             .filter_map(|at| catalog.databases.get(tokens.identifier(at)?.as_ref()));
         let database = named
-            .chain(self.exec.state.database().and_then(|name| catalog.databases.get(name)))
+            .chain(self.exec.state().database().and_then(|name| catalog.databases.get(name)))
             .next();
         let (definer, create) = (place(table, b"Definer"), place(table, b"SQL Original Statement"));
         for row in &mut table.rows {
@@ -130,7 +130,7 @@ impl Session {
     pub(super) fn show_view_definer(&self, name: &TableName, table: &mut Table) {
         let catalog = self.exec.catalog();
         let view =
-            catalog.table(&name.database, &name.table).filter(|_| !self.exec.temporary.has(name));
+            catalog.table(&name.database, &name.table).filter(|_| !self.exec.temporary().has(name));
         show_definer(view.and_then(|view| view.definer.as_ref()), 1, table);
     }
 
@@ -142,7 +142,7 @@ impl Session {
     ) -> Result<Table, Failure> {
         let observed = self.exec.observed.clone();
         let mut table = Table::from(self.rows_as_shown(show).await?);
-        let charset = self.exec.state.names().results().unwrap_or("utf8mb3");
+        let charset = self.exec.state().names().results().unwrap_or("utf8mb3");
         // Server metadata uses this character set, which yields to any other in comparisons.
         let text = |digits: &str| format!("CONVERT(_{charset} x'{digits}' USING utf8mb3)");
         let mut numbered = table.clone();

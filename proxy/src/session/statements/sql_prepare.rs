@@ -1,6 +1,5 @@
 //! SQL-level PREPARE and EXECUTE. EXECUTE substitutes its arguments into the statement's text.
 
-use super::procedure::convert::{Cell, as_query};
 use crate::{
     execute::Position,
     session::{
@@ -9,6 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_programs::interpreter::{Cell, as_query};
 use shardline_results::answer::Protocol;
 use shardline_router::{
     coercible::{self, charset_of},
@@ -27,7 +27,7 @@ impl Session {
     ) -> Result<(), Failure> {
         self.statements.remove_named(&name);
         let text = self.text_of(text).await?;
-        if starts_with_prepared_verb(&text, self.exec.mode) {
+        if starts_with_prepared_verb(&text, self.exec.mode()) {
             return Err(SqlError::not_preparable().into());
         }
         let parameters = self.describe_statement(&text, Protocol::Text).await?.parameters.len();
@@ -49,10 +49,10 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let text = self.text_of(text).await?;
-        if starts_with_prepared_verb(&text, self.exec.mode) {
+        if starts_with_prepared_verb(&text, self.exec.mode()) {
             return Err(SqlError::not_preparable().into());
         }
-        let tokens = Lexer::tokenize(&text, self.exec.mode);
+        let tokens = Lexer::tokenize(&text, self.exec.mode());
         let tokens = tokens.map_err(|error| SqlError::refused(&error.into()))?;
         let parameters = tokens.iter().filter(|token| token.kind == TokenKind::Parameter).count();
         drop(tokens);
@@ -71,7 +71,7 @@ impl Session {
     }
 
     async fn value_of_expression(&mut self, expression: &str) -> Result<Cell, Failure> {
-        let sql = as_query(expression.as_bytes(), self.exec.mode);
+        let sql = as_query(expression.as_bytes(), self.exec.mode());
         Box::pin(self.cell(&sql)).await.map_err(Failure::from)
     }
 
@@ -101,7 +101,7 @@ impl Session {
         if arguments.len() != parameters {
             return Err(SqlError::wrong_arguments("EXECUTE").into());
         }
-        let (mode, database) = (self.exec.mode, self.exec.state.database());
+        let (mode, database) = (self.exec.mode(), self.exec.state().database());
         let uncoerced = match arguments {
             [] => Vec::new(),
             _ => coercible::uncoerced_parameters(sql, mode, database, &self.exec.catalog()),
@@ -111,7 +111,7 @@ impl Session {
             values.push(self.parameter(argument, uncoerced.contains(&number)).await?);
         }
         let sql = with_values(sql, mode, &values)?;
-        Box::pin(self.prepare_collations(&sql)).await;
+        Box::pin(self.interpreter().prepare_collations(&sql)).await;
         Box::pin(self.text(&sql, position)).await
     }
 
@@ -122,25 +122,25 @@ impl Session {
         argument: &Argument,
         is_uncoerced: bool,
     ) -> Result<Vec<u8>, Failure> {
-        let (mode, mut own) = (self.exec.mode, None);
+        let (mode, mut own) = (self.exec.mode(), None);
         let literal = match argument {
             Argument::Literal(text) => return Ok(text.clone().into_bytes()),
             Argument::Variable(name) => {
-                let literal = self.exec.state.user_variable(&name.to_lowercase());
+                let literal = self.exec.state().user_variable(&name.to_lowercase());
                 let literal = literal.map_or("NULL", |it| it.as_str());
                 own = literal.rsplit_once(" COLLATE ").map(|(_, name)| name.to_owned());
                 literal.to_owned()
             }
             Argument::Expression(text) => {
                 let query = as_query(text.as_bytes(), mode);
-                let value = Box::pin(self.exact_value(&query)).await?;
+                let value = Box::pin(self.interpreter().exact_value(&query)).await?;
                 if is_uncoerced && mode.is_mariadb() && value.is_text() {
-                    own = Box::pin(self.collation_of(text.as_bytes())).await?;
+                    own = Box::pin(self.interpreter().collation_of(text.as_bytes())).await?;
                 }
                 value.collated(None).user_variable().as_str().to_owned()
             }
         };
-        let (literal, connection) = (as_parameter(&literal), self.exec.state.names().collation());
+        let (literal, connection) = (as_parameter(&literal), self.exec.state().names().collation());
         let own = own.filter(|it| mode.is_mariadb() && charset_of(it) == charset_of(connection));
         let collation = own.as_deref().unwrap_or(connection);
         let is_text = is_uncoerced && !literal.starts_with("_binary");
@@ -150,9 +150,9 @@ impl Session {
     }
 
     fn variable_text(&self, name: &str) -> Result<Vec<u8>, SqlError> {
-        let literal = self.exec.state.user_variable(&name.to_lowercase());
+        let literal = self.exec.state().user_variable(&name.to_lowercase());
         let text = literal.and_then(|literal| {
-            let tokens = Lexer::tokenize(literal.as_str().as_bytes(), self.exec.mode).ok()?;
+            let tokens = Lexer::tokenize(literal.as_str().as_bytes(), self.exec.mode()).ok()?;
             let hex = tokens.iter().find(|token| token.kind == TokenKind::Hex)?;
             let digits = hex.span.of(literal.as_str().as_bytes());
             unhex(digits.strip_prefix(b"x'")?.strip_suffix(b"'")?)
@@ -168,13 +168,13 @@ impl Session {
 
     /// Rejects non-ASCII `text`, which is UTF-8, if servers would read it in another charset.
     fn in_client_characters(&self, text: Vec<u8>, from: &str) -> Result<Vec<u8>, SqlError> {
-        if text.is_ascii() || self.exec.state.names().client().starts_with("utf8") {
+        if text.is_ascii() || self.exec.state().names().client().starts_with("utf8") {
             return Ok(text);
         }
         Err(SqlError::refused(&Refusal::not_supported(
             format!(
                 "{from} contains non-ASCII characters, but the client character set is {}",
-                self.exec.state.names().client()
+                self.exec.state().names().client()
             ),
             "SET NAMES utf8mb4, or pass the SQL text to PREPARE as a literal",
         )))
@@ -194,9 +194,8 @@ fn unhex(digits: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn starts_with_prepared_verb(sql: &[u8], mode: SqlMode) -> bool {
-    Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
-        ["PREPARE", "EXECUTE", "DEALLOCATE"].iter().any(|verb| tokens.is_keyword(0, verb))
-    })
+    Lexer::tokenize(sql, mode)
+        .is_ok_and(|tokens| tokens.is_any_keyword(0, &["PREPARE", "EXECUTE", "DEALLOCATE"]))
 }
 
 /// Replaces the parameter markers with `values`, in order.

@@ -40,7 +40,7 @@ impl Session {
     /// Whether a plan may read `information_schema` or binlog variables, and need rewriting.
     pub(crate) fn asks_of_server(&self, single: &Single, sql: &[u8]) -> bool {
         single.target == Target::Any
-            && (system_query::is_mentioned(sql, self.exec.state.database())
+            && (system_query::is_mentioned(sql, self.exec.state().database())
                 || (self.exec.catalog().has_binlog() && variables::is_mentioned(sql)))
     }
 
@@ -54,7 +54,7 @@ impl Session {
         context: StatementContext,
         plan: &Plan,
     ) -> bool {
-        if !template.names_system_schema(input.sql, self.exec.state.database()) {
+        if !template.names_system_schema(input.sql, self.exec.state().database()) {
             return false;
         }
         let reads_unfiltered = match plan {
@@ -100,7 +100,7 @@ impl Session {
             sql: ShardSql::Edited { sql, keeps_parameters },
             ..single.clone()
         };
-        let (cluster, mode) = (self.exec.shared.binlog.clone(), self.exec.mode);
+        let (cluster, mode) = (self.exec.shared.binlog.clone(), self.exec.mode());
         let own = self
             .exec
             .await_interruptibly(cluster.substitute(sql, mode))
@@ -123,7 +123,7 @@ impl Session {
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(query) = self.system_query(sql, context) else { return Ok(None) };
         let catalog = self.exec.catalog();
-        let (status, mariadb) = (&self.own_status(), self.exec.mode.is_mariadb());
+        let (status, mariadb) = (&self.own_status(), self.exec.mode().is_mariadb());
         let has_figures = query.reads_any(&FIGURES) && catalog.shards.len() > 1;
         let mut texts = Vec::new();
         for table in query.tables() {

@@ -29,7 +29,7 @@ pub(super) async fn show_table_status(
 ) -> Result<(), Failure> {
     let catalog = session.exec.catalog();
     let (rights, exec) = (session.privileges(&catalog), &mut session.exec);
-    let database = database.or(exec.state.database()).unwrap_or_default().to_owned();
+    let database = database.or(exec.state().database()).unwrap_or_default().to_owned();
     let mut merged = MergedTableStatus::default();
     for shard in counted_shards(&catalog) {
         let result = exec.query_shard_bytes(shard, sql).await?;

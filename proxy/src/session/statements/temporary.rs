@@ -5,10 +5,9 @@
 use crate::{
     execute::{
         Position,
-        statement::Statement,
         transaction::temporary::{OWN, TABLES_MAX},
     },
-    session::Session,
+    session::{Session, nested::Response},
 };
 use shardline_ddl::{
     information_schema::{self, TextRow},
@@ -26,7 +25,7 @@ use shardline_results::answer::Protocol;
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
 use shardline_syntax::ddl::ShownTable;
 use shardline_wire::OkPacket;
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
 
 /// ER_BAD_DB_ERROR and ER_NO_SUCH_TABLE.
 const ABSENT: [u16; 2] = [er::BAD_DB_ERROR, er::NO_SUCH_TABLE];
@@ -48,7 +47,7 @@ impl Session {
             }
             TemporaryTable::Create { table, or_replace, if_not_exists, filled, sql } => {
                 statement::check_database(&table.database)?;
-                if self.exec.temporary.has(table) && !or_replace {
+                if self.exec.temporary().has(table) && !or_replace {
                     statement::exists_already(
                         &mut self.exec,
                         *if_not_exists,
@@ -61,13 +60,13 @@ impl Session {
                 }
             }
         }
-        self.exec.values.row_count = 0;
+        self.exec.values_mut().row_count = 0;
         self.answer_ok_at(position)
     }
 
     /// Creates a temporary table and reads back its definition.
     async fn make_temporary(&mut self, table: &TableName, sql: &[u8]) -> Result<(), Failure> {
-        if self.exec.temporary.tables.len() >= TABLES_MAX {
+        if self.exec.temporary().tables.len() >= TABLES_MAX {
             let what = format!("a session cannot have more than {TABLES_MAX} temporary tables");
             return Err(SqlError::not_supported(what, "drop unused temporary tables").into());
         }
@@ -86,13 +85,13 @@ impl Session {
         position: Position,
     ) -> Result<(), Failure> {
         let query = text.get(filled.query.clone()).unwrap_or_default();
-        if !self.exec.temporary.has(table)
+        if !self.exec.temporary().has(table)
             && self.exec.catalog().table(&table.database, &table.table).is_none()
         {
             return self.fill_temporary(table, filled, head, query, position).await;
         }
         let aside = TableName {
-            table: format!("_shardline_rows_{}", self.exec.temporary.version),
+            table: format!("_shardline_rows_{}", self.exec.temporary().version),
             ..table.clone()
         };
         let keep = [format!("CREATE TEMPORARY TABLE {} AS ", full_name(&aside)).as_bytes(), query]
@@ -130,12 +129,52 @@ impl Session {
         statement::without_rows(&mut sql, query);
         self.make_temporary(table, &sql).await?;
         let insert = super::ddl::insert(filled.filling, table, &names, query);
-        let statement = Statement::text(&insert, position);
-        let inserted = Box::pin(self.statement(statement, None, Instant::now())).await;
+        let inserted = async {
+            let Response::Ok(ok) = Box::pin(self.response(&insert)).await? else {
+                return Err(SqlError::internal("an INSERT returned rows").into());
+            };
+            if self.exec.mode().is_mariadb() && self.exec.transaction.is_transactional() {
+                self.keep_rows_at_rollback(table, head, &names).await?;
+            }
+            Ok(ok)
+        };
+        let inserted: Result<OkPacket, Failure> = inserted.await;
         if inserted.is_err() {
             self.drop_temporary(std::slice::from_ref(table)).await?;
         }
-        inserted
+        self.exec.client.queue_ok(&OkPacket { status: self.exec.status(position), ..inserted? });
+        Ok(())
+    }
+
+    /// MariaDB writes no undo records for the rows of its own CREATE TEMPORARY TABLE .. SELECT. This has
+    /// the server create the table again in that way, from a copy.
+    async fn keep_rows_at_rollback(
+        &mut self,
+        table: &TableName,
+        head: &[u8],
+        names: &[String],
+    ) -> Result<(), Failure> {
+        let home = self.exec.temporary_home().await?;
+        let copy = full_name(&TableName { table: "_shardline_filled".into(), ..table.clone() });
+        let (name, list) = (full_name(table), names.join(","));
+        let diagnostics = self.exec.diagnostics.clone();
+        let lifted = self.exec.variables.lift_limits();
+        let made = async {
+            let keep =
+                format!("CREATE OR REPLACE TEMPORARY TABLE {copy} SELECT {list} FROM {name}");
+            self.exec.on_shard(home, keep.as_bytes()).await?;
+            self.exec.on_shard(home, format!("DROP TEMPORARY TABLE {name}").as_bytes()).await?;
+            let create = [head, format!(" AS SELECT {list} FROM {copy}").as_bytes()].concat();
+            let created = self.run_temporary_ddl(home, &create, vec![table]).await;
+            self.exec
+                .on_shard(home, format!("DROP TEMPORARY TABLE {copy}").as_bytes())
+                .await
+                .and(created)
+        };
+        let made = made.await;
+        self.exec.variables.restore_limits(lifted);
+        self.exec.diagnostics = diagnostics;
+        made.map(drop)
     }
 
     /// Drops the tables that are temporary, and returns the others.
@@ -144,12 +183,12 @@ impl Session {
         tables: &[TableName],
     ) -> Result<Vec<TableName>, Failure> {
         let (own, others): (Vec<TableName>, Vec<TableName>) =
-            tables.iter().cloned().partition(|table| self.exec.temporary.has(table));
-        if let Some(home) = self.exec.temporary.home.filter(|_| !own.is_empty()) {
+            tables.iter().cloned().partition(|table| self.exec.temporary().has(table));
+        if let Some(home) = self.exec.temporary().home.filter(|_| !own.is_empty()) {
             let names: Vec<String> = own.iter().map(full_name).collect();
             let sql = format!("DROP TEMPORARY TABLE {}", names.join(","));
             self.exec.on_shard(home, sql.as_bytes()).await?;
-            own.iter().for_each(|table| self.exec.temporary.forget(table));
+            own.iter().for_each(|table| self.exec.connections.temporary_mut().forget(table));
             self.exec.release_temporary();
         }
         Ok(others)
@@ -168,15 +207,15 @@ impl Session {
             }
             DdlKind::TruncateTable { table } => vec![(table, table)],
             DdlKind::RenameTables { pairs } => pairs.iter().map(|(old, new)| (old, new)).collect(),
-            DdlKind::CreateTable { like: Some(like), .. } if self.exec.temporary.has(like) => {
+            DdlKind::CreateTable { like: Some(like), .. } if self.exec.temporary().has(like) => {
                 let what =
                     format!("cannot create a base table LIKE the temporary table '{}'", like.table);
                 return Err(SqlError::not_supported(what, "write out its definition").into());
             }
             _ => return Ok(None),
         };
-        let Some(home) = self.exec.temporary.home else { return Ok(None) };
-        if !changed.iter().any(|(old, _)| self.exec.temporary.has(old)) {
+        let Some(home) = self.exec.temporary().home else { return Ok(None) };
+        if !changed.iter().any(|(old, _)| self.exec.temporary().has(old)) {
             return Ok(None);
         }
         if matches!(kind, DdlKind::RenameTables { .. }) {
@@ -190,12 +229,12 @@ impl Session {
     fn check_temporary_renames(&self, pairs: &[(&TableName, &TableName)]) -> Result<(), SqlError> {
         for (at, (name, _)) in pairs.iter().enumerate() {
             let last_use = pairs[..at].iter().rfind(|(old, new)| old == name || new == name);
-            if !last_use.map_or_else(|| self.exec.temporary.has(name), |(_, new)| new == name) {
+            if !last_use.map_or_else(|| self.exec.temporary().has(name), |(_, new)| new == name) {
                 let what = "cannot rename temporary and base tables in one statement";
                 return Err(SqlError::not_supported(what, "rename them separately"));
             }
         }
-        if self.exec.mode.is_mariadb() {
+        if self.exec.mode().is_mariadb() {
             return Ok(());
         }
         // MySQL's RENAME TABLE does not see temporary tables.
@@ -219,10 +258,10 @@ impl Session {
     ) -> Result<OkPacket, Failure> {
         let done = self.exec.on_shard(home, sql).await;
         names.dedup();
-        names.retain(|name| done.is_ok() || self.exec.temporary.has(name));
+        names.retain(|name| done.is_ok() || self.exec.temporary().has(name));
         for name in names {
             if let Err(failure) = self.learn_temporary(home, name).await {
-                self.exec.temporary.lose();
+                self.exec.temporary().lose();
                 return done.and(Err(failure));
             }
         }
@@ -232,7 +271,7 @@ impl Session {
 
     /// Reads the definition of the temporary table with this name, or forgets it if there is none.
     async fn learn_temporary(&mut self, home: ShardId, table: &TableName) -> Result<(), Failure> {
-        self.exec.temporary.forget(table);
+        self.exec.connections.temporary_mut().forget(table);
         let full = full_name(table);
         let shown = match self.exec.ask_as_utf8(home, &format!("SHOW CREATE TABLE {full}")).await {
             Err(Failure::Sql(error)) if ABSENT.contains(&error.number) => return Ok(()),
@@ -255,8 +294,9 @@ impl Session {
             let constraints = ShownTable::parse(&shown).constraints(&table.database);
             details = Some(Arc::new(TableDetails { constraints, ..TableDetails::default() }));
         }
-        self.exec.temporary.tables.push(Arc::new(Table {
-            id: TableId(OWN | self.exec.temporary.version),
+        let id = TableId(OWN | self.exec.temporary().version);
+        self.exec.connections.temporary_mut().tables.push(Arc::new(Table {
+            id,
             database: table.database.clone(),
             name: table.table.clone(),
             kind: TableKind::Single { shard: home },

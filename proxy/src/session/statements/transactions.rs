@@ -87,7 +87,7 @@ pub(super) async fn transaction_status_table(
     let mut table = transaction_status_columns();
     let xid = match xid {
         Some(text) => text.parse().map_err(wrong_xid)?,
-        None => match exec.last_xid {
+        None => match exec.connections.last_xid() {
             Some(xid) => xid,
             None => return Ok(table),
         },

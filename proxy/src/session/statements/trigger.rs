@@ -69,11 +69,12 @@ impl Session {
                     .into());
                 }
                 TriggerStatement::Create { table, .. } => {
-                    check(&self.exec.catalog(), statement, self.exec.mode)?;
+                    check(&self.exec.catalog(), statement, self.exec.mode())?;
                     Some(table.clone())
                 }
                 TriggerStatement::Drop { name, .. } => table_of(&self.exec.catalog(), name),
             };
+            table.iter().try_for_each(|it| self.check_own_lock(it))?;
             // A dump creates triggers while it has their table locked.
             let lock = table
                 .filter(|_| self.table_lock.is_none())
@@ -153,12 +154,12 @@ impl Session {
             event: timing.1,
             body: body.clone(),
             sql_mode: String::from_utf8_lossy(&mode).into_owned(),
-            collation: self.exec.state.names().collation().to_owned(),
+            collation: self.exec.state().names().collation().to_owned(),
             definer: self
-                .definer_of(Clauses::of(sql, self.exec.mode))
+                .definer_of(Clauses::of(sql, self.exec.mode()))
                 .and_then(|it| it.runs_as().map(str::to_owned)),
         };
-        let (catalog, is_mariadb) = (self.exec.catalog(), self.exec.mode.is_mariadb());
+        let (catalog, is_mariadb) = (self.exec.catalog(), self.exec.mode().is_mariadb());
         if let Some(database) = catalog.databases.get(&name.database) {
             trigger.body =
                 with_database_collation(body, &trigger.sql_mode, &database.collation, is_mariadb);
@@ -232,12 +233,12 @@ impl Session {
             String::from_utf8_lossy(&wanted.forward).replacen(TRIGGER, &definer, 1).into_bytes();
         wanted.swap = None;
 
-        let names = Names::new("utf8mb4", Some("utf8mb4"), self.exec.state.names().collation());
-        let own = self.exec.state.clone();
-        self.exec.state.set_names(names.unwrap_or_else(|_| Names::utf8mb4()));
-        self.exec.state.set_database(Some(&name.database));
+        let names = Names::new("utf8mb4", Some("utf8mb4"), self.exec.state().names().collation());
+        let own = self.exec.state().clone();
+        self.exec.state_mut().set_names(names.unwrap_or_else(|_| Names::utf8mb4()));
+        self.exec.state_mut().set_database(Some(&name.database));
         let applied = program::apply(&mut self.exec, wanted).await;
-        self.exec.state = own;
+        *self.exec.state_mut() = own;
         applied
     }
 }

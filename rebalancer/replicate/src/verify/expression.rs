@@ -109,10 +109,10 @@ fn terms(tokens: &Tokens<'_>, range: std::ops::Range<usize>, is_exact: bool) -> 
             TokenKind::RightParen => groups.pop() == Some(true),
             TokenKind::Dot | TokenKind::Introducer => false,
             TokenKind::Word if is_exact => {
-                !["CONVERT", "USING"].iter().any(|it| tokens.is_keyword(at, it))
+                !tokens.is_any_keyword(at, &["CONVERT", "USING"])
                     && !tokens.is_keyword(previous, "USING")
             }
-            TokenKind::Word => OPERATORS.iter().any(|it| tokens.is_keyword(at, it)),
+            TokenKind::Word => tokens.is_any_keyword(at, &OPERATORS),
             _ => true,
         };
         let is_introduced = tokens.kind(previous) == Some(TokenKind::Introducer);

@@ -113,3 +113,35 @@ INSERT INTO timed VALUES (3, '2020-01-01 10:00:59.900', '00:59:59.5');
 SELECT * FROM timed_log ORDER BY id;
 UPDATE timed SET at = at + INTERVAL 1 MINUTE;
 SELECT * FROM timed_log ORDER BY id;
+
+-- A trigger whose tables no other step uses fires for each row, in order, once a batch is written.
+SET sql_mode = DEFAULT;
+CREATE TABLE posting (id INT PRIMARY KEY, branch INT NOT NULL, amount INT NOT NULL) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE branch_total (branch INT PRIMARY KEY, amount INT NOT NULL, trail VARCHAR(99) NOT NULL, CHECK (amount < 500)) /*!999999 SHARD BY HASH (branch) */;
+CREATE TRIGGER posted AFTER INSERT ON posting FOR EACH ROW INSERT INTO branch_total VALUES (NEW.branch, NEW.amount, NEW.id) ON DUPLICATE KEY UPDATE amount = amount + NEW.amount, trail = CONCAT(trail, ',', NEW.id);
+CREATE TRIGGER reposted AFTER UPDATE ON posting FOR EACH ROW BEGIN DECLARE sum INT; SELECT SUM(amount) INTO sum FROM branch_total; UPDATE branch_total SET amount = amount + NEW.amount - OLD.amount, trail = CONCAT(trail, '/', sum) WHERE branch = NEW.branch; END;
+INSERT INTO posting VALUES (5, 1, 10), (2, 2, 20), (4, 1, 30), (1, 2, 40), (3, 3, 50);
+UPDATE posting SET amount = amount + id;
+#! mariadb error 4025
+UPDATE posting SET amount = amount + 250;
+#! error 1062
+INSERT INTO posting VALUES (6, 1, 1), (5, 1, 1), (7, 1, 900);
+INSERT IGNORE INTO posting VALUES (6, 1, 1), (5, 1, 1), (7, 3, 2);
+SELECT * FROM posting ORDER BY id;
+SELECT * FROM branch_total ORDER BY branch;
+
+-- Sources of several pages keep what the text of their values does not show.
+CREATE TABLE digit (n INT PRIMARY KEY) /*!999999 SHARD BY HASH (n) */;
+INSERT INTO digit VALUES (0), (1), (2), (3), (4), (5), (6), (7), (8), (9);
+CREATE TABLE wide (id INT PRIMARY KEY, kind ENUM('', 'a'), doc JSON, at TIMESTAMP NULL) /*!999999 SHARD BY HASH (id) */;
+INSERT IGNORE INTO wide SELECT a.n * 1000 + b.n * 100 + c.n * 10 + d.n, IF(a.n = 4 AND d.n = 1, 'none', ''), JSON_OBJECT('n', d.n / 4), '2020-01-01' FROM digit a, digit b, digit c, digit d WHERE a.n < 5;
+CREATE TABLE wide_copy LIKE wide;
+CREATE TABLE wide_log (id INT PRIMARY KEY, kind INT) /*!999999 SHARD BY HASH (kind) */;
+CREATE TRIGGER copied AFTER INSERT ON wide_copy FOR EACH ROW INSERT INTO wide_log VALUES (NEW.id, NEW.kind + 0);
+CREATE TRIGGER uncopied AFTER DELETE ON wide_copy FOR EACH ROW INSERT INTO wide_log VALUES (-1 - OLD.id, OLD.kind + 0);
+INSERT INTO wide_copy SELECT id, 'a', doc, at FROM wide ORDER BY id;
+SELECT kind + 0, JSON_TYPE(JSON_EXTRACT(doc, '$.n')), at, COUNT(*) FROM wide_copy GROUP BY 1, 2, 3 ORDER BY 1, 2;
+DELETE wide_copy FROM wide_copy JOIN digit ON digit.n < 2 WHERE id % 10 < 9;
+CREATE TRIGGER dropped AFTER DELETE ON wide FOR EACH ROW INSERT INTO wide_log VALUES (10000 + OLD.id, OLD.kind + 0);
+DELETE FROM wide;
+SELECT kind, COUNT(*), SUM(id) FROM wide_log GROUP BY kind ORDER BY kind;

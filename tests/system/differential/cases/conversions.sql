@@ -94,3 +94,46 @@ INSERT INTO balance (id, n, at) VALUES (2, 0, NULL) ON DUPLICATE KEY UPDATE seen
 SET timestamp = DEFAULT;
 SELECT id, n, code, other, seen FROM balance ORDER BY id;
 SELECT note FROM history ORDER BY id;
+
+-- IGNORE skips a row that violates a CHECK constraint. On MariaDB, it does not skip the only row of VALUES.
+CREATE TRIGGER booking BEFORE INSERT ON balance FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'try', NEW.id, NEW.n));
+DELETE FROM history;
+#! mariadb error 4025
+INSERT IGNORE INTO balance (id, n, code) VALUES (8, -1, 10) ON DUPLICATE KEY UPDATE n = VALUES(n);
+#! mariadb error 4025
+INSERT IGNORE INTO balance (id, n) VALUES (8, -1);
+#! mysql
+INSERT IGNORE INTO balance (id, n, code) VALUES (8, -1, 10) ON DUPLICATE KEY UPDATE n = VALUES(n);
+INSERT IGNORE INTO balance (id, n) VALUES (8, -1), (9, 1);
+INSERT IGNORE INTO balance (id, n) SELECT 10, -1;
+INSERT IGNORE INTO balance (id, n) VALUES (1, 1) ON DUPLICATE KEY UPDATE n = -5;
+INSERT IGNORE INTO balance (id, n) VALUES (1, 1), (2, 1) ON DUPLICATE KEY UPDATE n = id * 3 - 5;
+UPDATE IGNORE balance SET n = id - 3;
+SELECT id, n, code FROM balance ORDER BY id;
+SELECT note FROM history ORDER BY id;
+
+-- A nontransactional table checks its duplicates too, and keeps nothing of them.
+CREATE TABLE tally (id INT AUTO_INCREMENT PRIMARY KEY, owner INT NOT NULL, n INT, CHECK (n >= 0)) ENGINE = MyISAM /*!999999 SHARD BY HASH (owner) */;
+CREATE TRIGGER tallied AFTER UPDATE ON tally FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'tally', NEW.id, NEW.n));
+INSERT INTO tally VALUES (1, 1, 1);
+#! mariadb error 4025
+INSERT INTO tally VALUES (1, 1, -1) ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT INTO tally VALUES (1, 2, 1), (1, 3, 1), (1, 4, 1), (1, 5, 1) ON DUPLICATE KEY UPDATE n = n + 1;
+SELECT * FROM tally ORDER BY owner;
+
+-- A key is looked up as its character set stores it.
+CREATE TABLE named (id INT PRIMARY KEY, name VARCHAR(9) CHARACTER SET latin1, short VARCHAR(9) CHARACTER SET utf8mb3, n INT, UNIQUE (name), UNIQUE (short)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER renamed AFTER UPDATE ON named FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'name', NEW.id, NEW.n));
+INSERT INTO named VALUES (1, 'é?', 'a?', 0);
+#! error 1366
+INSERT INTO named VALUES (2, 'é😀', NULL, 0) ON DUPLICATE KEY UPDATE n = n + 1;
+INSERT IGNORE INTO named VALUES (2, 'é😀', NULL, 0), (3, NULL, 'a😀', 0) ON DUPLICATE KEY UPDATE n = n + 1;
+SELECT * FROM named ORDER BY id;
+
+-- A READ lock keeps its holder from changing the table's triggers.
+LOCK TABLES named READ;
+#! error 1099
+DROP TRIGGER renamed;
+#! error 1099
+CREATE TRIGGER naming BEFORE INSERT ON named FOR EACH ROW SET NEW.n = 1;
+UNLOCK TABLES;

@@ -123,3 +123,16 @@ SET @kept = 7;
 SET @kept = 8, @unset = (SELECT SUM(no_such_column) FROM tset);
 SELECT a, @kept, @unset FROM tset;
 DROP TEMPORARY TABLE tset;
+
+-- MariaDB keeps the rows of CREATE TEMPORARY TABLE .. SELECT at a rollback, and MySQL does not.
+CREATE TABLE numbers (n INT PRIMARY KEY) /*!999999 SHARD BY HASH (n) */;
+INSERT INTO numbers VALUES (1), (2), (3);
+BEGIN;
+INSERT INTO numbers VALUES (4);
+CREATE TEMPORARY TABLE filled (id INT AUTO_INCREMENT PRIMARY KEY, third DOUBLE) SELECT n, n / 3 AS third FROM numbers ORDER BY n;
+INSERT INTO filled (n) VALUES (9);
+#! loose
+ROLLBACK;
+SELECT * FROM filled ORDER BY id;
+SHOW CREATE TABLE filled;
+SELECT COUNT(*) FROM numbers;

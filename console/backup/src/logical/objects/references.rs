@@ -63,15 +63,14 @@ fn nesting(tokens: &Tokens<'_>, at: usize) -> isize {
 
 /// Whether a name follows the FROM or JOIN of a query, and not the FROM of `TRIM` or `EXTRACT`.
 fn is_table(tokens: &Tokens<'_>, start: usize) -> bool {
-    let is_any = |at: usize, words: &[&str]| words.iter().any(|it| tokens.is_keyword(at, it));
     let word = (0..start).rfind(|at| nesting(tokens, *at) != 1).unwrap_or(0);
     let mut depth = 0;
     let open = (1..word).rfind(|at| {
         depth += nesting(tokens, *at);
         depth == 1
     });
-    is_any(word, &["FROM", "JOIN", "STRAIGHT_JOIN"])
-        && !open.is_some_and(|open| is_any(open - 1, &["TRIM", "EXTRACT"]))
+    tokens.is_any_keyword(word, &["FROM", "JOIN", "STRAIGHT_JOIN"])
+        && !open.is_some_and(|open| tokens.is_any_keyword(open - 1, &["TRIM", "EXTRACT"]))
 }
 
 /// Counts the arguments of a call.

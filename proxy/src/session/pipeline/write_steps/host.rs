@@ -9,26 +9,26 @@ use crate::{
     },
     session::{
         Session,
+        nested::Response,
         pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
-        statements::procedure::{
-            ProcedureStepError,
-            details::{has_exact_text, read_typed},
-            inner::Response,
-            row_stream::RowStream,
-        },
     },
 };
 use shardline_backend::{TextResult, state::SqlLiteral};
 use shardline_codec::definition::ExactColumn;
-use shardline_ddl::{memo::SchemaVersion, shard::exact_definition};
+use shardline_ddl::shard::exact_definition;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{
     catalog::{Column, Table, TableKind},
     details::Trigger,
-    er,
     id::TableId,
 };
-use shardline_programs::value::{ResultFormat, TypedValue, Value};
+use shardline_programs::{
+    StepError,
+    interpreter::Pages,
+    trigger::{Argument, TriggerProgram},
+    value::{ResultFormat, TypedValue, Value},
+};
 use shardline_results::{
     answer::{Protocol, Table as ResultTable},
     diagnostics::{Diagnostics, Level},
@@ -37,10 +37,7 @@ use shardline_router::{
     plan::{Plan, Scatter, ShardStatement, TableName, shard_tag},
     write_statement::{WriteBody, WriteStatement},
 };
-use shardline_rowwise::{
-    Host, Outcome, Page,
-    trigger::{Argument, TriggerProgram},
-};
+use shardline_rowwise::{Host, Outcome};
 use shardline_txn_driver::isolation::Isolation;
 use shardline_wire::OkPacket;
 use std::mem::{replace, take};
@@ -81,14 +78,17 @@ impl<'s> SessionHost<'s> {
         &mut self,
         sql: &[u8],
         format: ResultFormat,
-    ) -> Result<Vec<Vec<TypedValue>>, ProcedureStepError> {
-        let result = read_typed(self.session, sql, format, query_context()).await?;
+    ) -> Result<Vec<Vec<TypedValue>>, StepError> {
+        let result = self.session.interpreter().read_typed(sql, format, query_context()).await?;
         Ok(self.typed_rows(&result))
     }
 
-    fn typed_rows(&self, result: &TextResult) -> Vec<Vec<TypedValue>> {
-        let rows = result.rows.iter().map(|row| self.session.typed_row(&result.columns, row));
-        let mode = self.session.exec.mode;
+    fn typed_rows(&mut self, result: &TextResult) -> Vec<Vec<TypedValue>> {
+        let mode = self.session.exec.mode();
+        let rows = result
+            .rows
+            .iter()
+            .map(|row| self.session.interpreter().typed_row(&result.columns, row));
         rows.map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
     }
 }
@@ -98,56 +98,48 @@ fn query_context() -> StatementContext {
     StatementContext::of(Origin::Derived)
 }
 
-fn literals(rows: Vec<Vec<TypedValue>>) -> Vec<Vec<Value>> {
-    rows.into_iter().map(|row| row.into_iter().map(TypedValue::into_literal).collect()).collect()
-}
-
 impl Host for SessionHost<'_> {
-    type Failure = ProcedureStepError;
-    type Rows = RowStream;
+    type Failure = StepError;
+    type Rows = Pages;
 
     fn error_of(failure: &Self::Failure) -> Option<&SqlError> {
         match failure {
-            ProcedureStepError::Raised(condition) => Some(&condition.error),
-            ProcedureStepError::Ended(_) => None,
+            StepError::Raised(condition) => Some(&condition.error),
+            StepError::Ended(_) => None,
         }
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        self.read(sql, ResultFormat::default()).await.map(literals)
+        let rows = self.read(sql, ResultFormat::default()).await?.into_iter();
+        Ok(rows.map(|row| row.into_iter().map(TypedValue::into_literal).collect()).collect())
     }
 
-    async fn open_rows(&mut self, sql: &[u8]) -> Result<RowStream, Self::Failure> {
-        let format = self.session.exact_format(sql);
-        Box::pin(RowStream::open(self.session, sql, format, query_context())).await
+    async fn open_rows(&mut self, sql: &[u8]) -> Result<Pages, Self::Failure> {
+        Box::pin(self.session.interpreter().open_pages(sql, query_context())).await
     }
 
-    async fn next_rows(
-        &mut self,
-        rows: &mut RowStream,
-        count: usize,
-    ) -> Result<Page, Self::Failure> {
-        let page = rows.next_page(count).await?;
-        let is_exact = Box::pin(has_exact_text(self.session, &page)).await?;
-        Ok(Page { rows: literals(self.typed_rows(&page)), is_exact })
+    async fn next_rows(&mut self, rows: &mut Pages) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
+        let page = Box::pin(self.session.interpreter().next_page(rows)).await?;
+        Ok(self.typed_rows(&page))
     }
 
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
-        Box::pin(self.read(sql, self.session.exact_format(sql))).await
+        let format = self.session.interpreter().exact_format(sql);
+        Box::pin(self.read(sql, format)).await
     }
 
     async fn is_strict(&mut self) -> Result<bool, Self::Failure> {
-        self.session.is_strict().await
+        self.session.interpreter().is_strict().await
     }
 
     async fn check_strict_mode(&mut self) -> Result<(), Self::Failure> {
-        self.session.check_strict_mode().await
+        self.session.interpreter().check_strict_mode().await
     }
 
     async fn may_have_row(&mut self, selection: &str) -> Result<bool, Self::Failure> {
         let session = &mut *self.session;
         // Other connections do not see temporary tables.
-        if session.exec.temporary.home_of(selection.as_bytes()).is_some() {
+        if session.exec.temporary().home_of(selection.as_bytes()).is_some() {
             return Ok(true);
         }
         let sql = format!("SELECT 1 FROM {selection}");
@@ -168,16 +160,16 @@ impl Host for SessionHost<'_> {
         });
         let query = Scatter::step(parts.collect());
         let rows = Box::pin(session.exec.peek(&query)).await;
-        Ok(!rows.map_err(ProcedureStepError::Ended)?.is_empty())
+        Ok(!rows.map_err(StepError::Ended)?.is_empty())
     }
 
     async fn write(&mut self, sql: &[u8]) -> Result<Outcome, Self::Failure> {
-        let before = self.session.exec.values.last_insert_id;
+        let before = self.session.exec.values().last_insert_id;
         self.session.exec.diagnostics.clear();
         let context = StatementContext::of(Origin::WriteStep);
         let response = self.session.response_in(sql, Protocol::Text, context).await?;
         let exec = &mut self.session.exec;
-        let after = replace(&mut exec.values.last_insert_id, before);
+        let after = replace(&mut exec.values_mut().last_insert_id, before);
         let mut outcome =
             Outcome { last_insert_id: (after != before).then_some(after), ..Outcome::default() };
         let warnings = take(&mut exec.diagnostics);
@@ -185,8 +177,7 @@ impl Host for SessionHost<'_> {
         match response {
             Response::Ok(ok) => {
                 outcome.is_adjusted = warnings.adjustments() == usize::from(ok.warnings);
-                outcome.null_warning =
-                    warnings.conditions().into_iter().find(|it| it.number == er::BAD_NULL_ERROR);
+                outcome.warnings = warnings.conditions();
                 let words = ok.info.split(|byte| !byte.is_ascii_digit());
                 let mut numbers =
                     words.filter_map(|word| std::str::from_utf8(word).ok()?.parse().ok());
@@ -214,7 +205,7 @@ impl Host for SessionHost<'_> {
         program: &TriggerProgram,
         arguments: Vec<Argument>,
     ) -> Result<Vec<Option<Value>>, Self::Failure> {
-        Box::pin(self.session.fire_trigger(table, trigger, program, arguments)).await
+        Box::pin(self.session.interpreter().fire_trigger(table, trigger, program, arguments)).await
     }
 
     async fn fire_appending(
@@ -224,7 +215,7 @@ impl Host for SessionHost<'_> {
         program: &TriggerProgram,
         firings: Vec<Vec<Argument>>,
     ) -> Result<bool, Self::Failure> {
-        Box::pin(self.session.fire_appending(table, trigger, program, firings)).await
+        Box::pin(self.session.interpreter().fire_appending(table, trigger, program, firings)).await
     }
 
     async fn can_roll_back(&mut self, table: &Table) -> bool {
@@ -241,7 +232,7 @@ impl Host for SessionHost<'_> {
     }
 
     fn id_step(&self) -> u64 {
-        self.session.exec.id_series().map_or(1, |(step, _)| step)
+        self.session.exec.variables.id_series().map_or(1, |(step, _)| step)
     }
 
     async fn claim_ids(&mut self, table: TableId, highest: u64) -> Result<(), Self::Failure> {
@@ -250,11 +241,11 @@ impl Host for SessionHost<'_> {
 
     fn commit_after_lookup(&mut self) {
         let exec = &mut self.session.exec;
-        exec.written.looked_up.extend(exec.transaction.branches());
+        exec.connections.written_mut().looked_up.extend(exec.transaction.branches());
     }
 
     async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String {
-        self.session.column_conversion(column, ignores_errors).await
+        self.session.interpreter().column_conversion(column, ignores_errors).await
     }
 
     async fn convert(
@@ -263,7 +254,7 @@ impl Host for SessionHost<'_> {
         column: &Column,
         ignores_errors: bool,
     ) -> Result<Value, Self::Failure> {
-        Box::pin(self.session.convert_for_column(value, column, ignores_errors)).await
+        Box::pin(self.session.interpreter().convert_for_column(value, column, ignores_errors)).await
     }
 
     async fn auto_updated_columns(&mut self, table: &Table) -> Result<Vec<usize>, Self::Failure> {
@@ -280,7 +271,7 @@ impl Host for SessionHost<'_> {
             table.columns.len()
         );
         let found = Box::pin(self.session.query_any_shard(sql.as_bytes())).await;
-        let names = found.map_err(ProcedureStepError::Ended)?.rows.into_iter().flatten().flatten();
+        let names = found.map_err(StepError::Ended)?.rows.into_iter().flatten().flatten();
         let places =
             Vec::from_iter(names.filter_map(|it| table.column_index(str::from_utf8(&it).ok()?)));
         shared.memos.auto_updated.put(version, table.id, places.clone());
@@ -303,17 +294,18 @@ impl Host for SessionHost<'_> {
     }
 
     fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String> {
-        let before = self.session.exec.state.variable("time_zone").map(|it| it.as_str().to_owned());
+        let before =
+            self.session.exec.state().variable("time_zone").map(|it| it.as_str().to_owned());
         self.session
             .exec
-            .state
+            .state_mut()
             .restore_variable("time_zone", zone.as_deref().map(SqlLiteral::from_trusted));
         before
     }
 
     fn adopt_time_zone(&mut self) {
-        if let Some(zone) = self.session.running_writes.next_zone.take() {
-            self.session.exec.state.restore_variable("time_zone", zone);
+        if let Some(zone) = self.session.programs.replace_next_zone(None) {
+            self.session.exec.state_mut().restore_variable("time_zone", zone);
         }
     }
 
@@ -337,11 +329,7 @@ impl Host for SessionHost<'_> {
         if undo {
             self.response.warnings = warnings;
         }
-        self.session
-            .exec
-            .end_step_savepoint(savepoint, undo)
-            .await
-            .map_err(ProcedureStepError::Ended)
+        self.session.exec.end_step_savepoint(savepoint, undo).await.map_err(StepError::Ended)
     }
 
     fn warn(&mut self, error: &SqlError) {
@@ -359,7 +347,8 @@ impl PendingResponse {
         statement: &Statement<'_>,
     ) -> Result<(), Failure> {
         exec.diagnostics = self.warnings;
-        exec.values.last_insert_id = outcome.last_insert_id.unwrap_or(exec.values.last_insert_id);
+        exec.values_mut().last_insert_id =
+            outcome.last_insert_id.unwrap_or(exec.values().last_insert_id);
         if let Some(rows) = &self.rows {
             return exec.answer_table(rows, statement.protocol, statement.position);
         }

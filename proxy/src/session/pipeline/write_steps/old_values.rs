@@ -6,7 +6,7 @@ use crate::{
         statement::Statement,
         statement_context::{OldValues, StatementContext},
     },
-    session::{Session, statements::procedure::inner::ROWS_BYTES_MAX},
+    session::{Session, nested::ROWS_BYTES_MAX},
 };
 use shardline_error::failure::Failure;
 use shardline_rowwise::{
@@ -22,7 +22,7 @@ pub(super) async fn run(
     request: Request<'_>,
 ) -> Result<bool, Failure> {
     let observed = session.exec.observed.clone();
-    let is_pinned = session.exec.pin_timestamp()?;
+    let is_pinned = session.exec.variables.pin_timestamp()?;
     let scope = session.begin_scope()?;
     let run = async {
         let mut host = SessionHost::new(session, &scope);
@@ -38,12 +38,11 @@ pub(super) async fn run(
     let done = run.await.map_err(Failure::from);
     let done = session.end_scope(scope, done).await;
     if is_pinned {
-        session.exec.unpin_timestamp();
+        session.exec.variables.unpin_timestamp();
     }
     session.exec.observed.counts_as(&observed);
 
     let Some(held) = done? else { return Ok(false) };
-    session.exec.client.connection.queue_raw(&held.packets);
-    session.exec.client.connection.set_sequence(held.sequence);
+    session.exec.client.queue_held(&held);
     Ok(true)
 }

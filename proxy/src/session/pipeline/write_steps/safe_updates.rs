@@ -10,7 +10,7 @@ pub(super) async fn check(
     change: &Change,
     sql: &[u8],
 ) -> Result<(), Failure> {
-    let mode = session.exec.state.variable("sql_safe_updates").map(|it| it.plain_text());
+    let mode = session.exec.state().variable("sql_safe_updates").map(|it| it.plain_text());
     let has_limit = change.order_and_limit.to_ascii_uppercase().windows(5).any(|it| it == b"LIMIT");
     if has_limit || !mode.is_some_and(|mode| shardline_wire::variable::is_on(&*mode)) {
         return Ok(());

@@ -37,7 +37,7 @@ impl Session {
 
     fn note_roles(&mut self) {
         self.known_rights = None;
-        self.exec.values.current_role = match self.exec.mode.is_mariadb() {
+        self.exec.values_mut().current_role = match self.exec.mode().is_mariadb() {
             true => self.roles.first().cloned(),
             false if self.roles.is_empty() => Some("NONE".to_owned()),
             false => {

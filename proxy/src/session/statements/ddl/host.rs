@@ -26,15 +26,15 @@ impl DdlExecutor for Executor {
     }
 
     fn mode(&self) -> SqlMode {
-        self.mode
+        self.mode()
     }
 
     fn state(&self) -> &SessionState {
-        &self.state
+        self.state()
     }
 
     fn state_mut(&mut self) -> &mut SessionState {
-        &mut self.state
+        self.state_mut()
     }
 
     fn diagnostics(&mut self) -> &mut Diagnostics {

@@ -1,20 +1,17 @@
 //! The execution context of a procedure: its definition, and the settings it was created with.
 
-use super::{ProcedureStepError, frame::Conversion};
+use super::Interpreter;
 use crate::{
-    cluster::{
-        memos::DefinitionRow,
-        programs::{CreationAttempt, KNOWN_MAX},
-    },
-    execute::{Executor, Position},
-    session::Session,
+    Host, StepError,
+    cache::{CreationAttempt, DefinitionRow, KNOWN_MAX},
+    frame::{Conversion, StringSettings},
+    value::ResultFormat,
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
-use shardline_ddl::memo::SchemaVersion;
 use shardline_error::SqlError;
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{catalog::Table, definer::Definer, details::Trigger, sql::quote_qualified};
-use shardline_programs::{frame::StringSettings, value::ResultFormat};
 use shardline_router::{
     definer::Clauses,
     lexer::SqlMode,
@@ -24,7 +21,6 @@ use shardline_router::{
     trigger::BodyTraits,
 };
 use shardline_syntax::trigger::with_database_collation;
-use shardline_wire::{OkPacket, status::Status};
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -47,15 +43,15 @@ pub(super) struct ProcedureDefinition {
 impl ProcedureDefinition {
     /// Compiles a trigger, given as the procedure `text`.
     pub(super) fn of_trigger(
-        exec: &Executor,
+        host: &impl Host,
         table: &Table,
         trigger: &Trigger,
         text: &[u8],
     ) -> Result<Self, SqlError> {
         let settings = (trigger.sql_mode.as_str(), trigger.collation.as_str());
-        let mut definition = Self::of_text(exec, &table.database, settings, text)?;
+        let mut definition = Self::of_text(host, &table.database, settings, text)?;
         // A trigger that uses only its row needs no account, wherever it runs.
-        let (catalog, mode) = (exec.catalog(), definition.mode);
+        let (catalog, mode) = (host.catalog(), definition.mode);
         let needs_account = |account: &&String| {
             catalog.users.contains_key(*account)
                 || !BodyTraits::of(&trigger.body, mode, &table.database, &catalog).is_row_only()
@@ -67,19 +63,19 @@ impl ProcedureDefinition {
 
     /// Compiles a procedure in UTF-8, given its `sql_mode` and `collation_connection`.
     pub(super) fn of_text(
-        exec: &Executor,
+        host: &impl Host,
         database: &str,
         (sql_mode, collation): (&str, &str),
         text: &[u8],
     ) -> Result<Self, SqlError> {
-        let mode = exec.mode.changed_to(sql_mode).map_err(|error| {
+        let mode = host.variables().mode().changed_to(sql_mode).map_err(|error| {
             SqlError::not_supported(error.to_string(), "recreate it with a different sql_mode")
         })?;
-        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, exec.catalog());
+        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, host.catalog());
         let text = with_declared_types(text, mode, database, &catalog);
         let database = catalog.databases.get(database);
         Ok(Self {
-            procedure: exec.shared.programs.of(Routine::Procedure, &text, mode)?,
+            procedure: host.cache().of(Routine::Procedure, &text, mode)?,
             sql_mode: sql_mode.to_owned(),
             mode,
             collation: collation.to_owned(),
@@ -99,11 +95,11 @@ pub(super) struct CallerContext {
     definer: Option<String>,
 }
 
-impl Session {
+impl<H: Host> Interpreter<'_, H> {
     /// Creates conversion functions up front: a transaction that called one blocks its creation.
     pub(super) async fn prepare_conversions(&self, conversions: &[Option<Conversion>]) {
-        let newest = self.exec.catalog().shards.keys().next_back().copied();
-        let made = &self.exec.shared.programs.converting;
+        let newest = self.host.catalog().shards.keys().next_back().copied();
+        let made = &self.host.cache().converting;
         for conversion in conversions.iter().flatten() {
             if made.lock().get(&conversion.function).is_some_and(|last| {
                 last.newest == newest && last.retry_at.is_none_or(|it| Instant::now() < it)
@@ -129,12 +125,12 @@ impl Session {
         &mut self,
         routine: Routine,
         name: &TableName,
-    ) -> Result<DefinitionRow, ProcedureStepError> {
-        let version = SchemaVersion::of(&self.exec.catalog());
-        let shared = self.exec.shared.clone();
+    ) -> Result<DefinitionRow, StepError> {
+        let version = SchemaVersion::of(&self.host.catalog());
+        let cache = self.host.cache().clone();
         let known = match routine {
-            Routine::Procedure => &shared.memos.procedures,
-            Routine::Function => &shared.memos.functions,
+            Routine::Procedure => &cache.procedures,
+            Routine::Function => &cache.functions,
         };
         if let Some(row) = known.get(version, name) {
             return Ok(row);
@@ -143,7 +139,8 @@ impl Session {
         let show = format!("SHOW CREATE {} {full}", routine.word());
         let unconverted = ResultFormat { keeps_charsets: true, ..ResultFormat::default() };
         let mut row = self
-            .rows_in(show.as_bytes(), unconverted, Default::default())
+            .host
+            .query(show.as_bytes(), Some(unconverted), Default::default())
             .await?
             .rows
             .pop()
@@ -152,7 +149,7 @@ impl Session {
             && !create.is_ascii()
         {
             let mode =
-                self.exec.mode.changed_to(&String::from_utf8_lossy(sql_mode)).unwrap_or_default();
+                self.mode().changed_to(&String::from_utf8_lossy(sql_mode)).unwrap_or_default();
             *create =
                 self.definition_in_utf8(create, &String::from_utf8_lossy(charset), mode).await?;
         }
@@ -169,7 +166,7 @@ impl Session {
         stored: &[u8],
         charset: &str,
         mode: SqlMode,
-    ) -> Result<Bytes, ProcedureStepError> {
+    ) -> Result<Bytes, StepError> {
         let text = with_exact_strings(stored, charset, mode).unwrap_or_else(|| stored.to_vec());
         if charset.starts_with("utf8") || charset == "binary" {
             return Ok(text.into());
@@ -178,7 +175,8 @@ impl Session {
             "SELECT CONVERT(_{charset} x'{}' USING utf8mb4)",
             data_encoding::HEXLOWER.encode(&text)
         );
-        let converted = self.rows(convert.as_bytes()).await?.rows.concat().pop().flatten();
+        let converted =
+            self.rows(convert.as_bytes(), Default::default()).await?.rows.concat().pop().flatten();
         Ok(converted.ok_or_else(|| SqlError::invalid_characters(charset))?)
     }
 
@@ -187,7 +185,7 @@ impl Session {
         &mut self,
         routine: Routine,
         name: &TableName,
-    ) -> Result<ProcedureDefinition, ProcedureStepError> {
+    ) -> Result<ProcedureDefinition, StepError> {
         let row = self.definition_row(routine, name).await?;
         let text = |index: usize| {
             let value = row.get(index).cloned().flatten()?;
@@ -198,15 +196,15 @@ impl Session {
                 format!("{} {}.{} does not exist", routine.word(), name.database, name.table);
             return Err(SqlError::of_program(1305, b"42000", &missing).into());
         };
-        let mode = self.exec.mode.changed_to(&sql_mode).map_err(|error| {
+        let mode = self.mode().changed_to(&sql_mode).map_err(|error| {
             SqlError::not_supported(
                 error.to_string(),
                 "recreate the procedure with a different sql_mode",
             )
         })?;
         let clauses =
-            Clauses::of(create.as_bytes(), mode).as_shown_in(&name.database, &self.exec.catalog());
-        let catalog = self.exec.catalog();
+            Clauses::of(create.as_bytes(), mode).as_shown_in(&name.database, &self.host.catalog());
+        let catalog = self.host.catalog();
         let inherited = text(5).unwrap_or_default();
         let create = match catalog.databases.get(&name.database) {
             Some(now) if !inherited.is_empty() && now.collation != inherited => {
@@ -217,10 +215,10 @@ impl Session {
         let create = with_declared_types(create.as_bytes(), mode, &name.database, &catalog);
         Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
-            procedure: self.exec.shared.programs.of(routine, &create, mode)?,
+            procedure: self.host.cache().of(routine, &create, mode)?,
             sql_mode,
             mode,
-            collation: text(4).unwrap_or_else(|| self.exec.state.names().collation().to_owned()),
+            collation: text(4).unwrap_or_else(|| self.state().names().collation().to_owned()),
             database_collation: inherited,
         })
     }
@@ -231,72 +229,53 @@ impl Session {
         definition: &ProcedureDefinition,
         name: &TableName,
     ) -> Result<CallerContext, SqlError> {
-        let internal = |error: &dyn std::fmt::Display| SqlError::internal(error.to_string());
         let definer = definition.definer.as_ref().and_then(Definer::runs_as);
-        if let Some(missing) = definer.filter(|name| !self.exec.catalog().users.contains_key(*name))
+        if let Some(missing) = definer.filter(|name| !self.host.catalog().users.contains_key(*name))
         {
             return Err(SqlError::no_such_definer(missing));
         }
-        let definer = definer.map(str::to_owned).or_else(|| self.definer.clone());
-        let names = self.exec.state.names().clone();
-        let inside = Names::new("utf8mb4", names.results(), &definition.collation);
-        let inside = inside.map_err(|error| internal(&error))?;
-        let sql_mode = SqlLiteral::text(definition.sql_mode.as_bytes(), None);
-        let sql_mode = sql_mode.map_err(|error| internal(&error))?;
-        let before = self.exec.state.variable("sql_mode").cloned();
+        let definer = definer.or(self.host.programs().definer()).map(str::to_owned);
+        let names = self.state().names().clone();
+        let inside = Names::new("utf8mb4", names.results(), &definition.collation)?;
+        let sql_mode = SqlLiteral::text(definition.sql_mode.as_bytes(), None)?;
+        let before = self.state().variable("sql_mode").cloned();
         // The last fallible step; nothing else has changed yet.
-        let set = self.exec.state.set_variable("sql_mode", sql_mode);
-        set.map_err(|error| internal(&error))?;
+        self.state_mut().set_variable("sql_mode", sql_mode)?;
         let before = CallerContext {
             names,
             sql_mode: before,
-            definer: self.set_definer(definer),
-            mode: std::mem::replace(&mut self.exec.mode, definition.mode),
-            database: self.exec.state.database().map(str::to_owned),
+            definer: self.host.set_definer(definer),
+            mode: self.mode(),
+            database: self.state().database().map(str::to_owned),
             text_collation: std::mem::replace(
-                &mut self.text_collation,
+                &mut self.host.programs_mut().text_collation,
                 definition.database_collation.clone(),
             ),
         };
-        (self.exec.mode.utf8, self.exec.mode.utf8_names) = (inside.are_utf8(), true);
-        self.exec.state.set_names(inside);
-        self.exec.state.set_database(Some(&name.database));
+        *self.host.variables_mut().mode_mut() =
+            SqlMode { utf8: inside.are_utf8(), utf8_names: true, ..definition.mode };
+        self.state_mut().set_names(inside);
+        self.state_mut().set_database(Some(&name.database));
         Ok(before)
     }
 
     /// Returns the settings of the program whose context the session is in.
     pub(super) fn string_settings(&self) -> StringSettings {
         StringSettings {
-            database: self.exec.state.database().map(str::to_owned),
-            database_collation: self.text_collation.clone(),
-            connection_collation: self.exec.state.names().collation().to_owned(),
-            is_mariadb: self.exec.mode.is_mariadb(),
+            database: self.state().database().map(str::to_owned),
+            database_collation: self.host.programs().text_collation.clone(),
+            connection_collation: self.state().names().collation().to_owned(),
+            is_mariadb: self.mode().is_mariadb(),
             has_conversions: self.has_conversions(),
         }
     }
 
     pub(super) fn leave_context(&mut self, before: CallerContext) {
-        self.exec.state.set_names(before.names);
-        self.exec.state.set_database(before.database.as_deref());
-        self.exec.mode = before.mode;
-        self.set_definer(before.definer);
-        self.text_collation = before.text_collation;
-        match before.sql_mode {
-            // The value was stored before, so it fits.
-            Some(sql_mode) => drop(self.exec.state.set_variable("sql_mode", sql_mode)),
-            None => self.exec.state.set_variable_default("sql_mode"),
-        }
-    }
-
-    /// Queues the final OK packet of a CALL.
-    pub(super) fn answer_called(&mut self, position: Position) {
-        let status: Status = self.exec.status(position);
-        // MariaDB sums the affected rows of all statements; MySQL reports the last statement's.
-        let adds_up = self.exec.mode.is_mariadb();
-        let last = u64::try_from(self.exec.values.row_count).unwrap_or(0);
-        let affected_rows = if adds_up { self.affected } else { last };
-        let warnings = self.exec.diagnostics.count();
-        let ok = OkPacket { affected_rows, warnings, ..OkPacket::with_status(status) };
-        self.exec.client.queue_ok(&ok);
+        self.state_mut().set_names(before.names);
+        self.state_mut().set_database(before.database.as_deref());
+        *self.host.variables_mut().mode_mut() = before.mode;
+        self.host.set_definer(before.definer);
+        self.host.programs_mut().text_collation = before.text_collation;
+        self.state_mut().restore_variable("sql_mode", before.sql_mode);
     }
 }

@@ -4,7 +4,7 @@
 
 mod compiler;
 
-use crate::source_columns::column_names;
+use crate::tokens::column_names;
 use compiler::Compiler;
 use shardline_model::catalog::Catalog;
 use shardline_router::{

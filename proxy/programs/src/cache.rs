@@ -1,22 +1,36 @@
-//! The cache of parsed stored procedures.
+//! What a proxy remembers of stored programs, for all its sessions.
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use shardline_error::SqlError;
-use shardline_model::id::ShardId;
+use shardline_meta_client::memo::Memo;
+use shardline_model::id::{ShardId, TableId};
 use shardline_router::{
     lexer::SqlMode,
-    plan::Routine,
+    plan::{Routine, TableName},
     procedure::{self, Procedure},
 };
 use std::{collections::HashMap, sync::Arc, time::Instant};
 
-/// The cache of compiled procedures, keyed by source.
+/// The compiled programs, and what they would otherwise ask the servers each time.
 #[derive(Default)]
-pub(crate) struct ProcedureCache {
+pub struct ProgramCache {
     known: Mutex<HashMap<Source, Arc<Procedure>>>,
     /// The last attempt to create each conversion function.
     pub(crate) converting: Mutex<HashMap<String, CreationAttempt>>,
+    pub(crate) procedures: Memo<TableName, DefinitionRow>,
+    /// The definitions of functions.
+    pub functions: Memo<TableName, DefinitionRow>,
+    /// For a time zone and a year, the days since the epoch on which an hour repeats.
+    pub(crate) repeating_days: Memo<(String, i16), Vec<i64>>,
+    /// The procedures with loops that have recently finished quickly.
+    pub(crate) short_loops: Memo<TableName, ()>,
+    /// The CHECK constraints on a table's columns.
+    pub(crate) column_checks: Memo<TableId, Vec<String>>,
 }
+
+/// A row of SHOW CREATE PROCEDURE or SHOW CREATE FUNCTION.
+pub type DefinitionRow = Vec<Option<Bytes>>;
 
 /// An attempt to create a function on all shards.
 pub(crate) struct CreationAttempt {
@@ -26,7 +40,7 @@ pub(crate) struct CreationAttempt {
     pub(crate) retry_at: Option<Instant>,
 }
 
-impl ProcedureCache {
+impl ProgramCache {
     pub(crate) fn of(
         &self,
         routine: Routine,
@@ -52,7 +66,7 @@ impl ProcedureCache {
     }
 }
 
-/// Maximum number of entries in each cache of [`ProcedureCache`].
+/// Maximum number of entries in each cache of [`ProgramCache`].
 pub(crate) const KNOWN_MAX: usize = 1_000;
 
 /// The SQL mode and the text of a definition.

@@ -1,25 +1,24 @@
 //! Triggers, stored functions and events, which the proxy interprets as procedures.
 
-use super::{
-    ProcedureStepError,
-    context::ProcedureDefinition,
+use super::{Interpreter, context::ProcedureDefinition};
+use crate::{
+    Host, StepError,
     frame::{Conversion, Frame},
+    trigger::{Argument, TriggerProgram, char_value},
+    value::{TypedValue, Value},
 };
-use crate::{execute::statement_context::StatementContext, session::Session};
 use shardline_backend::state::SqlLiteral;
-use shardline_ddl::memo::SchemaVersion;
 use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{
     catalog::Table, definer::Definer, details::Trigger, event::Event, sql::quote_identifier,
 };
-use shardline_programs::value::{TypedValue, Value};
 use shardline_results::answer::Protocol;
 use shardline_router::{
     plan::{Routine, TableName},
     procedure::{Instruction, Procedure, SqlTemplate, Target, read::RETURNED},
     write_plan::appends::AppendedRows,
 };
-use shardline_rowwise::trigger::{Argument, TriggerProgram, char_value};
 use std::sync::Arc;
 
 /// The variables that a server restores when a trigger or function ends.
@@ -40,38 +39,37 @@ const RESTORED_VARIABLES: [&str; 11] = [
 /// The caller's values of the [`RESTORED_VARIABLES`].
 type CallerOptions = Vec<Option<SqlLiteral>>;
 
-impl Session {
+impl<H: Host> Interpreter<'_, H> {
     fn enter_substatement(&mut self) -> CallerOptions {
-        self.exec.transaction.enter_substatement();
-        RESTORED_VARIABLES.iter().map(|name| self.exec.state.variable(name).cloned()).collect()
+        self.host.enter_substatement();
+        RESTORED_VARIABLES.iter().map(|name| self.state().variable(name).cloned()).collect()
     }
 
     fn leave_substatement(&mut self, options: CallerOptions) {
-        self.exec.transaction.leave_substatement();
+        self.host.leave_substatement();
         for (name, value) in RESTORED_VARIABLES.into_iter().zip(options) {
-            self.exec.state.restore_variable(name, value);
+            self.state_mut().restore_variable(name, value);
         }
     }
 
     /// Runs a trigger for one row. Returns the new value of each argument that it assigned.
-    pub(crate) async fn fire_trigger(
+    pub async fn fire_trigger(
         &mut self,
         table: &Table,
         trigger: &Trigger,
         program: &TriggerProgram,
         arguments: Vec<Argument>,
-    ) -> Result<Vec<Option<Value>>, ProcedureStepError> {
-        let definition =
-            ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
+    ) -> Result<Vec<Option<Value>>, StepError> {
+        let definition = ProcedureDefinition::of_trigger(self.host, table, trigger, &program.text)?;
         let mut frame = self.trigger_frame(table, trigger, program, &definition, arguments).await?;
-        let zone = self.exec.state.variable("time_zone").cloned();
+        let zone = self.state().variable("time_zone").cloned();
         self.run_trigger(table, trigger, &definition, &mut frame).await?;
-        let new_zone = self.exec.state.variable("time_zone").cloned();
+        let new_zone = self.state().variable("time_zone").cloned();
         if new_zone != zone {
-            self.exec.state.restore_variable("time_zone", zone);
+            self.state_mut().restore_variable("time_zone", zone);
             Box::pin(self.follow_time_zone(&mut frame, new_zone.as_ref().map(SqlLiteral::as_str)))
                 .await?;
-            self.running_writes.next_zone = Some(new_zone);
+            self.host.programs_mut().next_zone = Some(new_zone);
         }
         let mut results = vec![None; program.variables.len()];
         for at in frame.assigned.range(..results.len()) {
@@ -83,15 +81,14 @@ impl Session {
 
     /// Runs a trigger that only appends for each of several rows, and then its joined INSERT statements.
     /// Returns whether none of those had a warning.
-    pub(crate) async fn fire_appending(
+    pub async fn fire_appending(
         &mut self,
         table: &Table,
         trigger: &Trigger,
         program: &TriggerProgram,
         firings: Vec<Vec<Argument>>,
-    ) -> Result<bool, ProcedureStepError> {
-        let definition =
-            ProcedureDefinition::of_trigger(&self.exec, table, trigger, &program.text)?;
+    ) -> Result<bool, StepError> {
+        let definition = ProcedureDefinition::of_trigger(self.host, table, trigger, &program.text)?;
         let mut appended = Some(AppendedRows::default());
         for arguments in firings {
             let mut frame =
@@ -104,9 +101,9 @@ impl Session {
         for insert in appended.unwrap_or_default().into_statements() {
             let code = vec![Instruction::Run(SqlTemplate::plain(&insert))];
             let mut frame = Frame::new(Arc::new(Procedure { code, ..Procedure::default() }));
-            self.exec.diagnostics.clear();
+            self.host.diagnostics().clear();
             self.run_trigger(table, trigger, &definition, &mut frame).await?;
-            if self.exec.diagnostics.count() > 0 {
+            if self.host.diagnostics().count() > 0 {
                 return Ok(false);
             }
         }
@@ -121,7 +118,7 @@ impl Session {
         program: &TriggerProgram,
         definition: &ProcedureDefinition,
         arguments: Vec<Argument>,
-    ) -> Result<Frame, ProcedureStepError> {
+    ) -> Result<Frame, StepError> {
         let mut frame = Frame::new(definition.procedure.clone());
         frame.row_columns = program.variables.len();
         frame.documents = self.json_variables(table, program).await?;
@@ -129,13 +126,13 @@ impl Session {
         for (at, Argument { value, is_stored, ignores_errors }) in arguments.into_iter().enumerate()
         {
             if is_stored || matches!(value, Value::Ambiguous { .. } | Value::EnumError) {
-                frame.set(at, value, self.exec.mode.is_mariadb());
+                frame.set(at, value, self.mode().is_mariadb());
             } else {
                 self.store(&mut frame, at, value.into(), ignores_errors).await?;
             }
             let column = &table.columns[program.variables[at].column];
             if let Some(value) = char_value(&frame.values[at], column, trigger) {
-                frame.set(at, value, self.exec.mode.is_mariadb());
+                frame.set(at, value, self.mode().is_mariadb());
             }
         }
         Ok(frame)
@@ -147,14 +144,14 @@ impl Session {
         trigger: &Trigger,
         definition: &ProcedureDefinition,
         frame: &mut Frame,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let name =
             |name: &str| TableName { database: table.database.clone(), table: name.to_owned() };
-        self.running_writes.in_use.push(name(&table.name));
+        self.host.programs_mut().triggering.push(name(&table.name));
         let options = self.enter_substatement();
         let run = self.run_inline(definition, &name(&trigger.name), frame, Vec::new()).await;
         self.leave_substatement(options);
-        self.running_writes.in_use.pop();
+        self.host.programs_mut().triggering.pop();
         run
     }
 
@@ -164,14 +161,14 @@ impl Session {
         &mut self,
         table: &Table,
         program: &TriggerProgram,
-    ) -> Result<Vec<usize>, ProcedureStepError> {
+    ) -> Result<Vec<usize>, StepError> {
         let columns = || program.variables.iter().map(|it| &table.columns[it.column]);
-        if !self.exec.mode.is_mariadb() || columns().all(|it| it.type_name() != "longtext") {
+        if !self.mode().is_mariadb() || columns().all(|it| it.type_name() != "longtext") {
             return Ok(Vec::new());
         }
 
-        let version = SchemaVersion::of(&self.exec.catalog());
-        let mut checks = self.exec.shared.memos.column_checks.get(version, &table.id);
+        let version = SchemaVersion::of(&self.host.catalog());
+        let mut checks = self.host.cache().column_checks.get(version, &table.id);
         if checks.is_none() {
             let sql = format!(
                 "SELECT CAST(check_clause AS BINARY) FROM information_schema.check_constraints \
@@ -181,12 +178,12 @@ impl Session {
                 table.columns.len()
             );
             let found =
-                self.query_any_shard(sql.as_bytes()).await.map_err(ProcedureStepError::Ended)?;
+                self.host.query_any_shard(sql.as_bytes()).await.map_err(StepError::Ended)?;
             let clauses = found.rows.iter().flatten().flatten();
             // ANSI_QUOTES changes how the server prints the names.
             let clauses =
                 Vec::from_iter(clauses.map(|it| String::from_utf8_lossy(it).replace('"', "`")));
-            self.exec.shared.memos.column_checks.put(version, table.id, clauses.clone());
+            self.host.cache().column_checks.put(version, table.id, clauses.clone());
             checks = Some(clauses);
         }
 
@@ -200,23 +197,18 @@ impl Session {
             .collect())
     }
 
-    /// Runs an event. The session belongs to its definer from now on.
-    pub(crate) async fn run_event(&mut self, event: &Event) -> Result<(), Failure> {
-        if !self.exec.catalog().users.contains_key(&event.definer) {
-            return Err(SqlError::no_such_definer(&event.definer).into());
-        }
-        self.become_account(&event.definer);
-        self.exec.values.user = format!("{}@localhost", self.user);
-        self.set_definer(Some(event.definer.clone()));
+    /// Runs an event, in a session of its definer.
+    pub async fn run_event(&mut self, event: &Event) -> Result<(), Failure> {
+        self.host.set_definer(Some(event.definer.clone()));
         let zone = Value::Text(event.time_zone.clone()).sql();
-        self.response(format!("SET time_zone = {zone}").as_bytes()).await?;
+        self.host.execute(format!("SET time_zone = {zone}").as_bytes()).await?;
         let text = format!("PROCEDURE event() {}", event.body);
         let settings = (event.sql_mode.as_str(), event.collation.as_str());
         let definition =
-            ProcedureDefinition::of_text(&self.exec, &event.database, settings, text.as_bytes())?;
+            ProcedureDefinition::of_text(self.host, &event.database, settings, text.as_bytes())?;
         let name = TableName { database: event.database.clone(), table: event.name.clone() };
         let mut frame = Frame::new(definition.procedure.clone());
-        self.discards_results = true;
+        self.host.programs_mut().discards_results = true;
         Ok(self.run_inline(&definition, &name, &mut frame, Vec::new()).await?)
     }
 
@@ -227,10 +219,12 @@ impl Session {
         name: &TableName,
         frame: &mut Frame,
         given: Vec<(Target, TypedValue)>,
-    ) -> Result<(), ProcedureStepError> {
-        let outer = self.nest()?;
-        let before = self.enter_context(definition, name).inspect_err(|_| self.nesting = outer)?;
-        let (values, affected) = (&self.exec.values, self.affected);
+    ) -> Result<(), StepError> {
+        let outer = self.host.programs_mut().nest()?;
+        let before = self
+            .enter_context(definition, name)
+            .inspect_err(|_| self.host.programs_mut().nesting = outer)?;
+        let (affected, values) = (self.host.programs().affected, self.values());
         let counters = (values.last_insert_id, values.found_rows, values.row_count);
         frame.conversions =
             frame.procedure.variables.iter().map(|it| self.conversion(&it.kind)).collect();
@@ -238,27 +232,22 @@ impl Session {
         self.prepare_conversions(&frame.conversions).await;
         let run = async {
             self.put(frame, given).await?;
-            self.run_program(frame, Protocol::Text).await.map_err(|failure| match failure {
-                Failure::Sql(error) if self.can_continue_after(&error) => error.into(),
-                failure => ProcedureStepError::Ended(failure),
-            })
+            self.run_program(frame, Protocol::Text).await.map_err(|failure| self.raise(failure))
         };
         let run = run.await;
-        let values = &mut self.exec.values;
+        let values = self.values();
         (values.last_insert_id, values.found_rows, values.row_count) = counters;
-        (self.affected, self.nesting) = (affected, outer);
+        self.host.programs_mut().affected = affected;
+        self.host.programs_mut().nesting = outer;
         self.leave_context(before);
         run
     }
 
     /// Returns the definition of a function that the session may call.
-    async fn function(
-        &mut self,
-        name: &TableName,
-    ) -> Result<ProcedureDefinition, ProcedureStepError> {
+    async fn function(&mut self, name: &TableName) -> Result<ProcedureDefinition, StepError> {
         let definer: Option<Definer> =
-            self.exec.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
-        self.check_execute(name, definer.as_ref(), &self.exec.catalog())?;
+            self.host.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
+        self.host.check_execute(name, definer.as_ref())?;
         Ok(ProcedureDefinition { definer, ..self.definition(Routine::Function, name).await? })
     }
 
@@ -266,7 +255,7 @@ impl Session {
     pub(super) async fn result_conversion(
         &mut self,
         name: &TableName,
-    ) -> Result<Option<Conversion>, ProcedureStepError> {
+    ) -> Result<Option<Conversion>, StepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
         let result = frame.procedure.variables.get(frame.procedure.parameters.len());
@@ -282,8 +271,8 @@ impl Session {
         &mut self,
         name: &TableName,
         arguments: &[Vec<u8>],
-        caller: StatementContext,
-    ) -> Result<String, ProcedureStepError> {
+        caller: H::Context,
+    ) -> Result<String, StepError> {
         let definition = self.function(name).await?;
         let mut frame = Frame::new(definition.procedure.clone());
         let (expected, got) = (frame.procedure.parameters.len(), arguments.len());
@@ -294,7 +283,7 @@ impl Session {
             );
             return Err(SqlError::of_program(1318, b"42000", &text).into());
         }
-        if self.functions.contains(name) {
+        if self.host.programs().functions.contains(name) {
             let text = "Recursive stored functions and triggers are not allowed";
             return Err(SqlError::of_program(1424, b"HY000", text).into());
         }
@@ -304,11 +293,11 @@ impl Session {
                 self.evaluate_as(&frame.procedure.variables[at].kind, argument, caller).await?;
             given.push((Target::Local(at), value));
         }
-        self.functions.push(name.clone());
+        self.host.programs_mut().functions.push(name.clone());
         let options = self.enter_substatement();
         let run = self.run_inline(&definition, name, &mut frame, given).await;
         self.leave_substatement(options);
-        self.functions.pop();
+        self.host.programs_mut().functions.pop();
         run?;
         if frame.at != RETURNED {
             let text = format!("FUNCTION {} ended without RETURN", name.table);

@@ -1,7 +1,7 @@
 //! Short-lived caches, whose entries are valid for one version of the schema.
 
+use crate::{MetaClient, ProposeError, RejectionKind};
 use parking_lot::Mutex;
-use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{catalog::Catalog, change::Change, id::Epoch};
 use std::{
     collections::BTreeMap,

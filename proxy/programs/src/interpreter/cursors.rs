@@ -1,23 +1,23 @@
 //! OPEN and FETCH. A cursor's rows are read when it is opened.
 
-use super::{NO_DATA_TEXT, ProcedureStepError, frame::Frame};
-use crate::session::Session;
+use super::{Interpreter, NO_DATA_TEXT};
+use crate::{Host, StepError, frame::Frame};
 use shardline_error::SqlError;
 use shardline_model::er;
 use shardline_router::procedure::{Instruction, Target};
 use shardline_wire::column::ColumnDefinition;
 
-impl Session {
+impl<H: Host> Interpreter<'_, H> {
     pub(super) async fn open_program_cursor(
         &mut self,
         frame: &mut Frame,
         cursor: usize,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         if frame.cursors.contains_key(&cursor) {
             return Err(SqlError::of_program(1325, b"24000", "Cursor is already open").into());
         }
         let query = frame.procedure.cursors.get(cursor).cloned().unwrap_or_default();
-        let query = frame.written(&query, &self.exec.catalog());
+        let query = frame.written(&query, &self.host.catalog());
         let rows = self.cursor_rows(&query).await?;
         let fills_record = |it: &Instruction| match it {
             Instruction::FetchFields { cursor: own, .. } => *own == cursor,
@@ -38,7 +38,7 @@ impl Session {
         cursor: usize,
         into: &[(String, usize)],
         end: Option<usize>,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let rows = frame.cursors.get(&cursor);
         if let (Some(end), true) = (end, rows.is_some_and(|it| it.rows.is_empty())) {
             frame.at = end;
@@ -68,7 +68,7 @@ impl Session {
         frame: &mut Frame,
         cursor: usize,
         into: Vec<Option<usize>>,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let Some(rows) = frame.cursors.get_mut(&cursor) else {
             return Err(SqlError::of_program(1326, b"24000", "Cursor is not open").into());
         };

@@ -1,6 +1,9 @@
 //! Turns a trigger into a procedure, whose parameters are the columns of NEW and OLD that it uses.
 
-use crate::{TypedValue, Value, sql::substitute};
+use crate::{
+    tokens::substitute,
+    value::{TypedValue, Value},
+};
 use shardline_model::{
     catalog::{Column, Table},
     details::Trigger,
@@ -40,7 +43,7 @@ pub struct Argument {
 
 /// Returns the value of a `CHAR` column as a trigger reads it, if its statement has read another. The
 /// trigger's own `PAD_CHAR_TO_FULL_LENGTH` decides on trailing spaces.
-pub fn char_value(read: &TypedValue, column: &Column, trigger: &Trigger) -> Option<Value> {
+pub(crate) fn char_value(read: &TypedValue, column: &Column, trigger: &Trigger) -> Option<Value> {
     let length = column.column_type.strip_prefix("char(")?.split(')').next()?.parse().ok()?;
     let Value::Text(read) = read.clone().into_literal() else { return None };
     let width = if trigger.sql_mode.contains("PAD_CHAR_TO_FULL_LENGTH") { length } else { 0 };
@@ -86,7 +89,7 @@ impl TriggerProgram {
     }
 
     /// Whether it may call `UNIX_TIMESTAMP`.
-    pub(crate) fn reads_unix_time(&self) -> bool {
+    pub fn reads_unix_time(&self) -> bool {
         contains_ignoring_case(&self.text, "UNIX_TIMESTAMP")
     }
 }

@@ -1,45 +1,58 @@
 //! Converts values to the types of procedure variables. Most already match. A server converts the
 //! rest through a function with a parameter of that type, so errors match a single server's.
 
-use super::{
-    ProcedureStepError,
+use super::{Interpreter, with_subquery_locks};
+use crate::{
+    Host, StepError,
     frame::{Conversion, Frame, Parameter},
+    value::{DataType, Instant, ResultFormat, TypedValue, Value},
 };
-use crate::{execute::statement_context::StatementContext, session::Session};
 use bytes::Bytes;
 use shardline_backend::TextResult;
-use shardline_base::chain;
 use shardline_error::{SqlError, failure::Failure};
-use shardline_merge::DECIMALS_NOT_FIXED;
-use shardline_model::{catalog::Column, er, id::ShardId, sql::quote_identifier};
-use shardline_programs::value::{DataType, Instant, ResultFormat, TypedValue, Value};
+use shardline_model::{catalog::Column, er, sql::quote_identifier};
 use shardline_router::{
     coercible,
-    lexer::{Lexer, SqlMode, TokenKind},
+    lexer::{Lexer, SqlMode},
     procedure::{
         Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide,
         may_print_other_digits, with_digits,
     },
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
-use shardline_txn_driver::setup::Readiness;
 use shardline_wire::{
-    column::ColumnDefinition,
+    column::{ColumnDefinition, DECIMALS_NOT_FIXED},
     value::{ColumnType, Layout},
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A value with its column.
 #[derive(Clone, Debug)]
-pub(crate) struct Cell {
-    pub(crate) column: ColumnDefinition,
-    pub(crate) value: Option<Bytes>,
+pub struct Cell {
+    /// Its type.
+    pub column: ColumnDefinition,
+    /// Its text.
+    pub value: Option<Bytes>,
 }
 
 impl Cell {
+    /// Returns the value of a scalar query.
+    pub fn only(mut rows: TextResult) -> Result<Self, SqlError> {
+        if rows.rows.len() > 1 {
+            let text = "Subquery returns more than 1 row";
+            return Err(SqlError::of_program(1242, b"21000", text));
+        }
+        if rows.columns.len() != 1 {
+            let text = "Operand should contain 1 column(s)";
+            return Err(SqlError::of_program(1241, b"21000", text));
+        }
+        let value = rows.rows.pop().and_then(|mut row| row.pop()).flatten();
+        Ok(Self { column: rows.columns.remove(0), value })
+    }
+
     /// Returns a literal that compares like the value, for a number, date, datetime or NULL. `None`
     /// for strings, whose collation matters.
-    pub(crate) fn compared(&self) -> Option<String> {
+    pub fn compared(&self) -> Option<String> {
         let kind = self.column.kind;
         let is_number = matches!(kind, ColumnType::Decimal | ColumnType::NewDecimal)
             || (kind == ColumnType::Double && self.column.decimals >= DECIMALS_NOT_FIXED)
@@ -53,7 +66,7 @@ impl Cell {
     }
 
     /// Returns the value as an SQL literal.
-    pub(crate) fn literal(&self) -> String {
+    pub fn literal(&self) -> String {
         TypedValue::of_result(&self.column, self.value.as_deref(), None)
             .user_variable()
             .as_str()
@@ -63,24 +76,12 @@ impl Cell {
 
 /// Builds a query for an expression's value. A parenthesized subquery is unwrapped, so that its
 /// rows need not be fetched to a compute node.
-pub(crate) fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
+pub fn as_query(expression: &[u8], mode: SqlMode) -> Vec<u8> {
     let inner = || {
         let tokens = Lexer::tokenize(expression, mode).ok()?;
-        let mut depth = 0_usize;
-        let first = tokens.kind(0)? == TokenKind::LeftParen && tokens.is_keyword(1, "SELECT");
-        for (index, token) in tokens.iter().enumerate() {
-            match token.kind {
-                TokenKind::LeftParen => depth += 1,
-                TokenKind::RightParen => depth = depth.checked_sub(1)?,
-                _ => {}
-            }
-            if depth == 0 {
-                let last = index + 1 == tokens.len();
-                let inside = tokens.get(1)?.span.range().start..token.span.range().start;
-                return (first && last).then(|| expression.get(inside)).flatten();
-            }
-        }
-        None
+        let close = tokens.closing(0).filter(|it| it + 1 == tokens.len())?;
+        let inside = tokens[1].span.range().start..tokens[close].span.range().start;
+        expression.get(inside).filter(|_| tokens.is_keyword(1, "SELECT"))
     };
     match inner() {
         Some(query) => query.to_vec(),
@@ -99,27 +100,27 @@ pub(super) fn into_user_variables(query: &[u8], into: &[Target], mode: SqlMode) 
     Some([query, b"\nINTO ", names.join(", ").as_bytes()].concat())
 }
 
-impl Session {
+impl<H: Host> Interpreter<'_, H> {
     /// Evaluates an expression for a variable of this type.
     pub(super) async fn value_for(
         &mut self,
         kind: &VariableType,
         frame: &Frame,
         expression: &SqlTemplate,
-    ) -> Result<TypedValue, ProcedureStepError> {
+    ) -> Result<TypedValue, StepError> {
         if let Some(number) = frame.computed(expression) {
             return Ok(TypedValue::of_integer(number));
         }
         if let Some(variable) = expression.variable() {
             return Ok(frame.value(variable));
         }
-        let expression = frame.written(expression, &self.exec.catalog());
+        let expression = frame.written(expression, &self.host.catalog());
         if let VariableType::Declared { text, .. } = kind
             && let Some(number) = Value::of_bit_literal(&expression, DataType::of(text))
         {
             return Ok(number.into());
         }
-        let value = self.evaluate_as(kind, &expression, StatementContext::default()).await?;
+        let value = self.evaluate_as(kind, &expression, H::Context::default()).await?;
         if *kind == VariableType::Any {
             return Box::pin(self.with_collation(value, &expression)).await;
         }
@@ -132,13 +133,13 @@ impl Session {
         &mut self,
         kind: &VariableType,
         expression: &[u8],
-        whole: StatementContext,
-    ) -> Result<TypedValue, ProcedureStepError> {
-        let query = as_query(expression, self.exec.mode);
+        whole: H::Context,
+    ) -> Result<TypedValue, StepError> {
+        let query = as_query(expression, self.mode());
         let wanted = self.digits_for(kind, &query).await;
-        let query = with_digits(&query, self.exec.mode, &[wanted]).unwrap_or(query);
-        super::subqueries::evaluate(self, &query, async |it, sql| {
-            it.exact_value_for(sql, whole).await
+        let query = with_digits(&query, self.mode(), &[wanted]).unwrap_or(query);
+        with_subquery_locks(self.host, &query, async |host, sql| {
+            Interpreter::new(host).exact_value_for(sql, whole).await
         })
         .await
     }
@@ -157,26 +158,26 @@ impl Session {
     }
 
     /// Returns the name of a function that converts its argument as storing it in the column does.
-    pub(crate) async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
+    pub async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
         let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
         self.prepared_function(if ignores_errors { conversion.lenient() } else { conversion }).await
     }
 
     /// Returns what a column stores for a value. With `ignores_errors`, one that does not fit is adjusted.
-    pub(crate) async fn convert_for_column(
+    pub async fn convert_for_column(
         &mut self,
         value: Value,
         column: &Column,
         ignores_errors: bool,
-    ) -> Result<Value, ProcedureStepError> {
+    ) -> Result<Value, StepError> {
         let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
         let converted = self.convert_value(&conversion, &value.into(), ignores_errors).await;
-        Ok(converted.map_err(|error| error.about(&column.name))?.for_mode(self.exec.mode))
+        Ok(converted.map_err(|error| error.about(&column.name))?.for_mode(self.mode()))
     }
 
     /// Creates the functions with which a statement gives strings a collation.
-    pub(crate) async fn prepare_collations(&self, sql: &[u8]) {
-        for collation in coercible::collations_in(sql, self.exec.mode) {
+    pub async fn prepare_collations(&self, sql: &[u8]) {
+        for collation in coercible::collations_in(sql, self.mode()) {
             let charset = coercible::charset_of(&collation);
             let declared = format!("LONGTEXT CHARACTER SET {charset} COLLATE `{collation}`");
             let function = coercible::function(&collation);
@@ -192,12 +193,12 @@ impl Session {
     }
 
     fn sql_mode_literal(&self) -> String {
-        self.exec.state.variable("sql_mode").map_or("DEFAULT", |it| it.as_str()).to_owned()
+        self.state().variable("sql_mode").map_or("DEFAULT", |it| it.as_str()).to_owned()
     }
 
     /// Fails if the last query had a warning that strict mode forbids for a value to be stored.
-    pub(crate) async fn check_strict_mode(&mut self) -> Result<(), ProcedureStepError> {
-        let Some((number, state, text)) = self.exec.diagnostics.strict_violation() else {
+    pub async fn check_strict_mode(&mut self) -> Result<(), StepError> {
+        let Some((number, state, text)) = self.host.diagnostics().strict_violation() else {
             return Ok(());
         };
         if !self.is_strict().await? {
@@ -207,10 +208,10 @@ impl Session {
     }
 
     /// Whether the SQL mode is strict. Only a server knows its default.
-    pub(crate) async fn is_strict(&mut self) -> Result<bool, ProcedureStepError> {
+    pub async fn is_strict(&mut self) -> Result<bool, StepError> {
         let sql = b"SELECT 1 FROM DUAL WHERE LOCATE('STRICT_', @@sql_mode) LIMIT 1";
-        let found = Box::pin(self.query_any_shard(sql)).await;
-        Ok(!found.map_err(ProcedureStepError::Ended)?.rows.is_empty())
+        let found = Box::pin(self.host.query_any_shard(sql)).await;
+        Ok(!found.map_err(StepError::Ended)?.rows.is_empty())
     }
 
     /// Keeps the instants of `TIMESTAMP` variables, which hold local times, after the session has left
@@ -219,7 +220,7 @@ impl Session {
         &mut self,
         frame: &mut Frame,
         old: Option<&str>,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let old = old.unwrap_or("@@global.time_zone");
         for (at, variable) in frame.procedure.clone().variables.iter().enumerate() {
             if let VariableType::Declared { text, .. } = &variable.kind
@@ -231,7 +232,7 @@ impl Session {
                         self.exact_value(sql.as_bytes()).await?.into_literal()
                     {
                         instant.local = local;
-                        frame.set(at, Value::Instant(instant), self.exec.mode.is_mariadb());
+                        frame.set(at, Value::Instant(instant), self.mode().is_mariadb());
                     }
                     continue;
                 }
@@ -252,14 +253,11 @@ impl Session {
         &mut self,
         caller: &Frame,
         inputs: &[(usize, &VariableType, &SqlTemplate)],
-    ) -> Result<Vec<(Target, TypedValue)>, ProcedureStepError> {
+    ) -> Result<Vec<(Target, TypedValue)>, StepError> {
         let is_query = |part: &Part| matches!(part, Part::Sql(sql) if sql.windows(6).any(|it| it.eq_ignore_ascii_case(b"SELECT")));
-        let needs_scope = !self.exec.transaction.is_transactional()
+        let needs_scope = !self.host.status().is_transactional
             && inputs.iter().filter(|(_, _, value)| value.parts.iter().any(is_query)).count() > 1;
-        let scope = needs_scope.then(|| self.begin_scope()).transpose()?;
-        if needs_scope {
-            self.exec.transaction.keep_snapshots();
-        }
+        let scope = needs_scope.then(|| self.host.begin_snapshot()).transpose()?;
         let values = async {
             let mut values = Vec::new();
             for (number, kind, value) in inputs {
@@ -269,11 +267,8 @@ impl Session {
         };
         let values = values.await;
         let Some(scope) = scope else { return values };
-        let ended = Box::pin(self.end_scope(scope, values.map_err(Failure::from))).await;
-        ended.map_err(|failure| match failure {
-            Failure::Sql(error) if self.can_continue_after(&error) => error.into(),
-            failure => ProcedureStepError::Ended(failure),
-        })
+        let ended = Box::pin(self.host.end_snapshot(scope, values.map_err(Failure::from))).await;
+        ended.map_err(|failure| self.raise(failure))
     }
 
     /// Assigns values to variables, converting them as needed.
@@ -281,7 +276,7 @@ impl Session {
         &mut self,
         frame: &mut Frame,
         values: Vec<(Target, TypedValue)>,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         for (target, value) in values {
             match target {
                 Target::User(name) => self.set_user(&name, &value)?,
@@ -302,7 +297,7 @@ impl Session {
         variable: usize,
         value: TypedValue,
         ignores_errors: bool,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let Variable { name, kind } = &frame.procedure.variables[variable];
         let literal = match value.stored_in(kind) {
             Some(literal) => literal,
@@ -315,12 +310,12 @@ impl Session {
                 converted.map_err(|stopped| stopped.about(name))?
             }
         };
-        frame.set(variable, literal, self.exec.mode.is_mariadb());
+        frame.set(variable, literal, self.mode().is_mariadb());
         Ok(())
     }
 
     pub(super) fn set_user(&mut self, name: &str, value: &TypedValue) -> Result<(), SqlError> {
-        let set = self.exec.state.set_user_variable(&name.to_lowercase(), value.user_variable());
+        let set = self.state_mut().set_user_variable(&name.to_lowercase(), value.user_variable());
         set.map_err(|error| {
             SqlError::not_supported(error.to_string(), "set fewer or shorter variables")
         })
@@ -328,16 +323,16 @@ impl Session {
 
     /// Whether statements on the current database can call conversions. An import's source has none.
     pub(super) fn has_conversions(&self) -> bool {
-        let catalog = self.exec.catalog();
+        let catalog = self.host.catalog();
         let passes_through =
             |name| catalog.import_routes().any(|(it, _)| it.is_passing() && it.has(name));
-        !self.exec.state.database().is_some_and(passes_through)
+        !self.state().database().is_some_and(passes_through)
     }
 
     /// Returns the conversion to a type under the current settings.
     pub(super) fn conversion(&self, kind: &VariableType) -> Option<Conversion> {
         let VariableType::Declared { text, charset, .. } = kind else { return None };
-        let collation = &self.text_collation;
+        let collation = &self.host.programs().text_collation;
         let declared = match charset {
             Charset::Database if !collation.is_empty() => {
                 let charset = coercible::charset_of(collation);
@@ -363,9 +358,9 @@ impl Session {
         conversion: &Conversion,
         value: &TypedValue,
         ignores_errors: bool,
-    ) -> Result<Value, ProcedureStepError> {
+    ) -> Result<Value, StepError> {
         let converted = self.call_conversion(conversion, value).await;
-        if ignores_errors && matches!(converted, Err(ProcedureStepError::Raised(_))) {
+        if ignores_errors && matches!(converted, Err(StepError::Raised(_))) {
             return self.call_conversion(&conversion.lenient(), value).await;
         }
         converted
@@ -375,29 +370,31 @@ impl Session {
         &mut self,
         conversion: &Conversion,
         value: &TypedValue,
-    ) -> Result<Value, ProcedureStepError> {
+    ) -> Result<Value, StepError> {
         self.prepare_conversions(&[Some(conversion.clone())]).await;
         let declared = DataType::of(&conversion.declared);
         let call = format!("{}({})", conversion.function, value.assigned(declared.storage()));
         let sql = format!("SELECT {}", declared.select(&call));
         let format =
-            ResultFormat::of(conversion.declared.as_bytes(), &self.exec.catalog(), self.exec.mode);
-        let names = self.set_result_charset(format)?;
-        let mut asked = self.query_conversion(sql.as_bytes()).await;
+            ResultFormat::of(conversion.declared.as_bytes(), &self.host.catalog(), self.mode());
+        let names = format.apply(self.state_mut())?;
+        let mut asked = self.host.query_own_shard(sql.as_bytes()).await;
         if let Err(Failure::Sql(error)) = &asked
             && lacks_conversion(error)
         {
             let made = self.make_conversions(std::slice::from_ref(conversion)).await;
             asked = match made {
-                Ok(()) => self.query_conversion(sql.as_bytes()).await,
+                Ok(()) => self.host.query_own_shard(sql.as_bytes()).await,
                 Err(error) => Err(error.into()),
             };
         }
-        self.exec.state.set_names(names);
+        self.state_mut().set_names(names);
         let found = match asked {
             Ok(found) => found,
-            Err(Failure::Sql(error)) if !self.is_interrupted(&error) => return Err(error.into()),
-            Err(failure) => return Err(ProcedureStepError::Ended(failure)),
+            Err(Failure::Sql(error)) if !self.host.status().is_interrupted_by(&error) => {
+                return Err(error.into());
+            }
+            Err(failure) => return Err(StepError::Ended(failure)),
         };
         let column = found.columns.into_iter().next();
         let column =
@@ -408,56 +405,18 @@ impl Session {
             return Ok(printed);
         };
         let sql = format!("SELECT 1 FROM DUAL WHERE {is_other} LIMIT 1");
-        let found = Box::pin(self.query_conversion(sql.as_bytes())).await;
-        Ok(if found.map_err(ProcedureStepError::Ended)?.rows.is_empty() { printed } else { other })
-    }
-
-    /// Runs a call of a conversion on a shard, even if the transaction prefers an import's source.
-    async fn query_conversion(&mut self, sql: &[u8]) -> Result<TextResult, Failure> {
-        let catalog = self.exec.catalog();
-        let mut shards = self.exec.any_shards(&catalog);
-        if shards.iter().any(|it| !catalog.shards.contains_key(it)) {
-            shards = catalog.open_shards().into_iter().collect();
-        }
-        self.query_one_of(&shards, sql).await
+        let found = Box::pin(self.host.query_own_shard(sql.as_bytes())).await;
+        Ok(if found.map_err(StepError::Ended)?.rows.is_empty() { printed } else { other })
     }
 
     /// Creates conversion functions on all shards, outside any open transaction.
     /// A shard that is down does not keep them from the others.
     pub(super) async fn make_conversions(&self, all: &[Conversion]) -> Result<(), SqlError> {
-        let (shards, mut outcome) = (self.exec.catalog().shard_ids(), Ok(()));
+        let (shards, mut outcome) = (self.host.catalog().shard_ids(), Ok(()));
         for shard in shards {
-            outcome = outcome.and(self.make_conversions_on(shard, all).await);
+            outcome = outcome.and(self.host.create_functions(shard, all).await);
         }
         outcome
-    }
-
-    async fn make_conversions_on(
-        &self,
-        shard: ShardId,
-        all: &[Conversion],
-    ) -> Result<(), SqlError> {
-        let distributed = &self.exec.shared.distributed;
-        let unreachable = |reason: &str| SqlError::shard_unreachable(&shard.to_string(), reason);
-        if let Readiness::NotReady(reason) | Readiness::Unknown(reason) =
-            distributed.readiness(shard).await
-        {
-            return Err(unreachable(&reason));
-        }
-        let connection = distributed.control.connection(shard).await;
-        // The connection is never returned to the pool, so its sql_mode cannot leak.
-        let mut connection = connection.map_err(|error| unreachable(&chain(&error)))?;
-        for conversion @ Conversion { function, .. } in all {
-            // Creating an existing function would wait for all transactions that use it.
-            if connection.query(&format!("SHOW CREATE FUNCTION {function}")).await.is_ok() {
-                continue;
-            }
-            for sql in conversion.create() {
-                let made = connection.query(&sql).await;
-                made.map_err(|error| unreachable(&chain(&error)))?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -471,22 +430,22 @@ fn conversion_to(declared: String, sql_mode: String) -> Conversion {
     }
 }
 
-impl ProcedureStepError {
+impl StepError {
     /// Replaces the conversion function's parameter name with the variable's in an error.
     fn about(self, variable: &str) -> Self {
         match self {
-            ProcedureStepError::Raised(mut condition) => {
+            StepError::Raised(mut condition) => {
                 let text = condition.error.message_text().replace("'v'", &format!("'{variable}'"));
                 condition.error.message = text.into_bytes();
-                ProcedureStepError::Raised(condition)
+                StepError::Raised(condition)
             }
-            ProcedureStepError::Ended(failure) => ProcedureStepError::Ended(failure),
+            StepError::Ended(failure) => StepError::Ended(failure),
         }
     }
 }
 
 /// Whether the error says that a shard lacks a conversion function.
-pub(super) fn lacks_conversion(error: &SqlError) -> bool {
+pub fn lacks_conversion(error: &SqlError) -> bool {
     // An account that may not execute it, such as an import's on its source, gets the second error.
     [er::SP_DOES_NOT_EXIST, er::PROCACCESS_DENIED_ERROR].contains(&error.number)
         && error.message_text().contains(&format!("{OWN_SCHEMA}.{CONVERSIONS}"))

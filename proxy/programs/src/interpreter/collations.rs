@@ -1,32 +1,28 @@
 //! Finds the collations of variables without a declared type: the operand of a CASE, and the fields of
 //! a cursor's record. A result's metadata does not have them.
 
-use super::ProcedureStepError;
-use crate::session::Session;
+use super::Interpreter;
+use crate::{Host, StepError, value::TypedValue};
 use shardline_backend::TextResult;
 use shardline_error::failure::Failure;
 use shardline_model::sql::quote_identifier;
-use shardline_programs::value::TypedValue;
 
-impl Session {
+impl<H: Host> Interpreter<'_, H> {
     /// Gives a string the collation of its expression.
     pub(super) async fn with_collation(
         &mut self,
         value: TypedValue,
         expression: &[u8],
-    ) -> Result<TypedValue, ProcedureStepError> {
+    ) -> Result<TypedValue, StepError> {
         if !value.is_text() {
             return Ok(value);
         }
-        let collation = self.collation_of(expression).await.map_err(ProcedureStepError::Ended)?;
+        let collation = self.collation_of(expression).await.map_err(StepError::Ended)?;
         Ok(value.collated(collation.as_deref()))
     }
 
     /// Returns the collation of an expression, without evaluating it.
-    pub(crate) async fn collation_of(
-        &mut self,
-        expression: &[u8],
-    ) -> Result<Option<String>, Failure> {
+    pub async fn collation_of(&mut self, expression: &[u8]) -> Result<Option<String>, Failure> {
         let sql = [b"SELECT CAST(COLLATION(", expression, b"\n) AS BINARY) LIMIT 1"].concat();
         Ok(self.ask_collations(&sql).await?.pop().flatten())
     }
@@ -36,11 +32,11 @@ impl Session {
         &mut self,
         query: &[u8],
         result: &TextResult,
-    ) -> Result<Vec<Option<String>>, ProcedureStepError> {
+    ) -> Result<Vec<Option<String>>, StepError> {
         let (mut collations, mut computed) = (Vec::new(), Vec::new());
         for (at, column) in result.columns.iter().enumerate() {
             let first = result.rows.iter().find_map(|row| row[at].as_deref());
-            let catalog = self.exec.catalog();
+            let catalog = self.host.catalog();
             let is_text = TypedValue::of_result(column, first, Some(&catalog)).is_text();
             let known = TypedValue::column_collation(column, &catalog).filter(|_| is_text);
             collations.push(known.map(str::to_owned));
@@ -58,7 +54,7 @@ impl Session {
             Vec::from_iter(items).join(",")
         );
         let sql = [head.as_bytes(), query, b"\n) AS q LIMIT 0) AS d ON TRUE"].concat();
-        let names = self.ask_collations(&sql).await.map_err(ProcedureStepError::Ended)?;
+        let names = self.ask_collations(&sql).await.map_err(StepError::Ended)?;
         for ((at, _), name) in computed.into_iter().zip(names) {
             collations[at] = name;
         }
@@ -68,7 +64,7 @@ impl Session {
     /// Runs a query that reads no rows. It is empty if the server cannot prepare the query, as for a
     /// temporary table on another connection. Other errors are transient, and must not change a result.
     async fn ask_collations(&mut self, sql: &[u8]) -> Result<Vec<Option<String>>, Failure> {
-        let row = match self.query_any_shard(sql).await {
+        let row = match self.host.query_any_shard(sql).await {
             Ok(found) => found.rows.concat(),
             Err(Failure::Sql(error)) if error.state.starts_with(b"42") => Vec::new(),
             Err(failure) => return Err(failure),

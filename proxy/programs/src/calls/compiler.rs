@@ -2,7 +2,7 @@
 //! that decides whether a call happens is evaluated once and replaced by its value.
 
 use super::{Calls, Program, Step, Template};
-use crate::{source_columns::follows_value, sql::parenthesized};
+use crate::tokens::{follows_value, parenthesized};
 use shardline_router::{
     lexer::{TokenKind, Tokens},
     write_statement::Sql,

@@ -2,14 +2,16 @@
 //! it. A server cannot CALL the procedure itself, because the definer's account exists only in the
 //! catalog. No I/O: the session plans the statements.
 
-use super::frame::Frame;
-use crate::execute::{block::Block, transaction::write_set::WriteSetEntry};
+use crate::{
+    frame::Frame,
+    value::{DataType, Storage},
+};
+use shardline_backend::TextResult;
 use shardline_model::{
     catalog::Catalog,
     id::ShardId,
     sql::{quote_identifier, select_float},
 };
-use shardline_programs::value::{DataType, Storage};
 use shardline_router::{
     plan::{InsertId, Plan, SessionStatement, ShardSql, Single, Target},
     procedure::{
@@ -17,7 +19,6 @@ use shardline_router::{
         TransactionControl,
     },
 };
-use shardline_txn_driver::ticket::Ticket;
 
 /// Maximum number of statements and expressions; each is planned for every call.
 const STATEMENTS_MAX: usize = 256;
@@ -25,35 +26,46 @@ const STATEMENTS_MAX: usize = 256;
 const UNKNOWN: &[u8] = b"/**/ABS(0) ";
 
 /// A body that one shard can run.
-pub(super) struct Pushdown {
-    pub(super) block: Block,
-    /// The OUT and INOUT parameters. If there are any, the block ends by selecting them.
-    pub(super) outputs: Vec<usize>,
-    /// The outputs whose details it selects after them.
-    pub(super) details: Vec<DetailedColumn>,
-    /// Whether the block leaves its COMMIT to the session, for the lock check.
-    pub(super) needs_commit: bool,
-    /// What must be confirmed about the block's reads before it commits.
-    pub(super) ticket: Option<Ticket>,
+pub struct Pushdown {
+    /// That shard.
+    pub shard: ShardId,
+    /// One compound statement.
+    pub sql: Vec<u8>,
+    /// What it ends by selecting, if anything.
+    pub outputs: Outputs,
+    /// Whether it leaves its COMMIT to the session, for the lock check.
+    pub needs_commit: bool,
+}
+
+/// The results of a body that a shard has run.
+#[derive(Default)]
+pub struct Outputs {
+    /// The OUT and INOUT parameters.
+    pub parameters: Vec<usize>,
+    /// The outputs whose details follow them.
+    pub(crate) details: Vec<DetailedColumn>,
+    /// Their values.
+    pub result: TextResult,
+    /// The affected rows.
+    pub affected: u64,
 }
 
 /// What the plans of a body's statements have in common.
 #[derive(Default)]
-pub(super) struct BodyPlan {
+pub struct BodyPlan {
     shard: Option<ShardId>,
     /// The instructions that may write or lock rows.
     locking: Vec<usize>,
-    pub(super) writes: bool,
-    notes: Vec<WriteSetEntry>,
-    /// What the other statements read. It is known only under a guard.
-    pub(super) reads: Vec<WriteSetEntry>,
     control: TransactionControl,
-    pub(super) returns_rows: bool,
+    /// Whether a statement may change rows.
+    pub writes: bool,
+    /// Whether one sends rows to the client.
+    pub returns_rows: bool,
 }
 
 /// Returns each statement of the body with its instruction's index. Parameters that the body never
 /// assigns are replaced by their values.
-pub(super) fn statements(frame: &Frame, catalog: &Catalog) -> Option<Vec<(usize, Vec<u8>)>> {
+pub fn statements(frame: &Frame, catalog: &Catalog) -> Option<Vec<(usize, Vec<u8>)>> {
     let Outline { statements, assigned } = frame.procedure.outline()?;
     let sets_user_variable = assigned.iter().any(|it| matches!(it, procedure::Target::User(_)));
     if sets_user_variable || statements.len() > STATEMENTS_MAX {
@@ -79,12 +91,7 @@ pub(super) fn statements(frame: &Frame, catalog: &Catalog) -> Option<Vec<(usize,
 
 impl BodyPlan {
     /// Adds the plan of the instruction `at`; `None` if it needs the proxy or another shard.
-    pub(super) fn add(
-        &mut self,
-        (at, instruction): (usize, &Instruction),
-        plan: &Plan,
-        note: impl FnOnce() -> WriteSetEntry,
-    ) -> Option<()> {
+    pub fn add(&mut self, at: usize, instruction: &Instruction, plan: &Plan) -> Option<()> {
         use SessionStatement::{Begin, Commit, Rollback};
         let list = match plan {
             Plan::Session(Begin { read_only: false, consistent_snapshot: false }) => {
@@ -105,10 +112,8 @@ impl BodyPlan {
                     traits.returns_rows && matches!(instruction, Instruction::Run(_));
                 self.writes |= traits.writes;
                 if !traits.writes && !traits.locks {
-                    self.reads.push(note());
                     return Some(());
                 }
-                self.notes.push(note());
                 &mut self.locking
             }
             _ => return None,
@@ -117,18 +122,8 @@ impl BodyPlan {
         Some(())
     }
 
-    /// The write set entries of the statements that write or lock.
-    pub(super) fn notes(&self) -> &[WriteSetEntry] {
-        &self.notes
-    }
-
     /// Builds the block. With `is_guarded`, a write must not commit without a lock check.
-    pub(super) fn finish(
-        self,
-        frame: &Frame,
-        in_transaction: bool,
-        is_guarded: bool,
-    ) -> Option<Pushdown> {
+    pub fn finish(self, frame: &Frame, in_transaction: bool, is_guarded: bool) -> Option<Pushdown> {
         let procedure = &frame.procedure;
         let body = procedure.body.as_ref()?;
         // After a deadlock, a handler could continue outside the transaction.
@@ -173,13 +168,8 @@ impl BodyPlan {
             sql.extend(format!("; SELECT {}", selected.join(",")).bytes());
         }
         sql.extend(b"; END");
-        let block = Block { shard: self.shard?, sql, writes: self.writes, notes: self.notes };
-        (outputs.is_empty() || !self.returns_rows).then_some(Pushdown {
-            block,
-            outputs,
-            details,
-            needs_commit,
-            ticket: None,
-        })
+        (outputs.is_empty() || !self.returns_rows).then_some(())?;
+        let outputs = Outputs { parameters: outputs, details, ..Outputs::default() };
+        Some(Pushdown { shard: self.shard?, sql, outputs, needs_commit })
     }
 }

@@ -1,35 +1,39 @@
-//! CALL. The proxy interprets the procedure and runs its statements like the client's own, so they
-//! see the whole cluster and join the client's transaction. If they all go to one shard, that shard
-//! runs the body instead. The shards store the definitions.
+//! Interprets stored programs. Their statements run like the client's own, so they see the whole
+//! cluster and join the client's transaction. The shards store the definitions.
 
 mod calls;
 mod collations;
-pub(crate) mod context;
-pub(crate) mod convert;
+mod context;
+mod convert;
 mod cursors;
-pub(crate) mod details;
+mod details;
 mod inline;
-pub(crate) mod inner;
-mod pushdown;
-pub(crate) mod row_stream;
-pub(crate) mod subqueries;
+mod queries;
+mod subqueries;
 
-use crate::{execute::statement::Statement, session::Session};
-use frame::{Condition, Frame};
-use shardline_ddl::memo::SchemaVersion;
-use shardline_error::{SqlError, failure::Failure};
-use shardline_model::er;
-use shardline_programs::{
-    frame,
+pub use convert::{Cell, as_query, lacks_conversion};
+pub use details::Pages;
+pub use queries::calculates_found_rows;
+pub use subqueries::{SubqueryReads, with_subquery_locks};
+
+use crate::{
+    Host, StepError,
+    frame::{Condition, Frame},
     value::{TypedValue, Value},
 };
+use shardline_backend::state::SessionState;
+use shardline_error::{SqlError, failure::Failure};
+use shardline_meta_client::memo::SchemaVersion;
+use shardline_model::er;
 use shardline_results::{answer::Protocol, diagnostics::Level};
 use shardline_router::{
+    lexer::SqlMode,
     plan::{Routine, TableName},
     procedure::{
         self, Argument, DiagnosticsItem, Digits, Instruction, ParameterMode, SqlTemplate, Target,
         with_digits,
     },
+    template::SessionValues,
 };
 use shardline_wire::column::ColumnDefinition;
 use std::{
@@ -42,68 +46,76 @@ const STEPS: u32 = 512;
 /// The longest call that counts as short.
 const SHORT_CALL: Duration = Duration::from_millis(250);
 
-/// Why an instruction did not complete.
-pub(crate) enum ProcedureStepError {
-    /// It raised a condition, which a handler may catch.
-    Raised(Condition),
-    /// The whole CALL ends.
-    Ended(Failure),
+/// Runs stored programs in a session.
+pub struct Interpreter<'h, H> {
+    host: &'h mut H,
 }
 
-impl From<SqlError> for ProcedureStepError {
-    fn from(error: SqlError) -> Self {
-        ProcedureStepError::Raised(error.into())
+impl<'h, H: Host> Interpreter<'h, H> {
+    /// Borrows the session.
+    pub fn new(host: &'h mut H) -> Self {
+        Self { host }
     }
-}
 
-impl From<ProcedureStepError> for Failure {
-    fn from(stopped: ProcedureStepError) -> Self {
-        match stopped {
-            ProcedureStepError::Raised(condition) => condition.error.into(),
-            ProcedureStepError::Ended(failure) => failure,
-        }
+    fn mode(&self) -> SqlMode {
+        self.host.variables().mode()
     }
-}
 
-impl Session {
-    /// Runs a CALL and responds to the client.
-    pub(crate) async fn call(&mut self, statement: &Statement<'_>) -> Result<(), Failure> {
-        if !self.called.is_empty() {
+    fn state(&self) -> &SessionState {
+        self.host.variables().state()
+    }
+
+    fn state_mut(&mut self) -> &mut SessionState {
+        self.host.variables_mut().state_mut()
+    }
+
+    fn values(&mut self) -> &mut SessionValues {
+        self.host.variables_mut().values_mut()
+    }
+
+    /// Runs a CALL, or another statement that only programs have. Returns its affected rows.
+    ///
+    /// # Errors
+    /// A condition that no handler catches.
+    pub async fn call(&mut self, sql: &[u8], protocol: Protocol) -> Result<u64, Failure> {
+        if !self.host.programs().called.is_empty() {
             let what = "a procedure cannot EXECUTE a prepared CALL";
-            return Err(
-                SqlError::not_supported(what, "write the CALL directly in the procedure").into()
-            );
+            let instead = "write the CALL directly in the procedure";
+            return Err(SqlError::not_supported(what, instead).into());
         }
-        let sql = self.with_literals(statement)?;
-        let program = procedure::read_call(&sql, self.exec.mode);
-        let program = program.map_err(|refusal| SqlError::refused(&refusal))?;
-        let mut frame = Frame::new(Arc::new(program));
+        let program = procedure::read_call(sql, self.mode());
+        let mut frame = Frame::new(Arc::new(program.map_err(|it| SqlError::refused(&it))?));
         frame.strings = self.string_settings();
-        self.affected = 0;
-        let observed = self.exec.observed.clone();
-        let run = self.run_program(&mut frame, statement.protocol).await;
-        self.exec.observed.counts_as(&observed);
-        run?;
+        self.host.programs_mut().affected = 0;
+        self.run_program(&mut frame, protocol).await?;
         if matches!(frame.procedure.code[..], [Instruction::Diagnose(..)]) {
-            self.exec.values.row_count = 0;
+            self.values().row_count = 0;
         }
-        self.answer_called(statement.position);
-        Ok(())
+
+        // MariaDB sums the affected rows of all statements; MySQL reports the last statement's.
+        let last = u64::try_from(self.values().row_count).unwrap_or(0);
+        Ok(if self.mode().is_mariadb() { self.host.programs().affected } else { last })
+    }
+
+    /// Lets a handler in the caller catch the failure of a program, if it may.
+    fn raise(&self, failure: Failure) -> StepError {
+        match failure {
+            Failure::Sql(error) if self.host.can_continue_after(&error) => error.into(),
+            failure => StepError::Ended(failure),
+        }
     }
 
     async fn run_program(&mut self, frame: &mut Frame, protocol: Protocol) -> Result<(), Failure> {
         let procedure = frame.procedure.clone();
         let mut steps = 0_u32;
-        let mut zone = self.exec.state.variable("time_zone").cloned();
+        let mut zone = self.state().variable("time_zone").cloned();
         while let Some(instruction) = procedure.code.get(frame.at) {
             steps = steps.wrapping_add(1);
             // A killed SLEEP() returns no error.
-            let kill = &self.exec.registration.kill;
-            let is_killed = kill.state().is_some() && !kill.is_deadlock();
-            if steps.is_multiple_of(STEPS)
-                || (is_killed && matches!(instruction, Instruction::Run(_)))
-            {
-                self.look_up().await?;
+            let is_killed =
+                matches!(instruction, Instruction::Run(_)) && self.host.status().is_killed;
+            if steps.is_multiple_of(STEPS) || is_killed {
+                self.host.check_interrupt().await?;
             }
             frame.at += 1;
             let back = match instruction {
@@ -111,7 +123,7 @@ impl Session {
                 _ => frame.at,
             };
             let done = Box::pin(self.step(frame, instruction, protocol)).await;
-            let now = self.exec.state.variable("time_zone");
+            let now = self.state().variable("time_zone");
             if now != zone.as_ref() {
                 let old = std::mem::replace(&mut zone, now.cloned());
                 // Other instructions may have assigned values in the new zone already.
@@ -123,20 +135,20 @@ impl Session {
             let raised = match done {
                 Ok(()) => continue,
                 // InnoDB lets no handler inside a trigger or function catch this.
-                Err(ProcedureStepError::Raised(Condition { error, is_warning: false }))
+                Err(StepError::Raised(Condition { error, is_warning: false }))
                     if error.number == er::LOCK_WAIT_TIMEOUT
-                        && self.exec.transaction.is_in_substatement() =>
+                        && self.host.status().is_in_substatement =>
                 {
                     return Err(error.into());
                 }
                 // One server would not raise it, so a handler would hide the statement's failure.
-                Err(ProcedureStepError::Raised(Condition { error, .. }))
+                Err(StepError::Raised(Condition { error, .. }))
                     if convert::lacks_conversion(&error) =>
                 {
                     return Err(error.into());
                 }
-                Err(ProcedureStepError::Ended(failure)) => return Err(failure),
-                Err(ProcedureStepError::Raised(condition)) => frame.raise(condition, back),
+                Err(StepError::Ended(failure)) => return Err(failure),
+                Err(StepError::Raised(condition)) => frame.raise(condition, back),
             };
             if let Err(condition) = raised
                 && !condition.is_warning
@@ -147,51 +159,38 @@ impl Session {
         Ok(())
     }
 
-    /// Yields and checks for KILL and disconnect, so that a loop without SQL statements can end.
-    async fn look_up(&mut self) -> Result<(), Failure> {
-        tokio::task::yield_now().await;
-        let gone =
-            tokio::time::timeout(std::time::Duration::ZERO, self.exec.client.hung_up()).await;
-        if let Ok(lost) = gone {
-            return Err(Failure::Client(lost.into()));
-        }
-        match self.exec.registration.kill.state() {
-            Some(_) => Err(SqlError::interrupted().into()),
-            None => Ok(()),
-        }
-    }
-
     async fn step(
         &mut self,
         frame: &mut Frame,
         instruction: &Instruction,
         protocol: Protocol,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         match instruction {
             Instruction::Run(text) => {
-                let sql = frame.statement(text, &self.exec.catalog());
+                let sql = frame.statement(text, &self.host.catalog());
                 if let Some(appended) = &mut frame.appended {
-                    let is_added = appended.add(&sql, self.exec.mode);
+                    let is_added = appended.add(&sql, self.mode());
                     return is_added.then_some(()).ok_or_else(|| {
                         SqlError::internal("a trigger's statement is no plain INSERT").into()
                     });
                 }
-                let mut done = self.run_inside(&sql, protocol).await;
-                let lacks_conversion = |done: &Result<(), ProcedureStepError>| matches!(done, Err(ProcedureStepError::Raised(it)) if convert::lacks_conversion(&it.error));
+                let mut done = self.host.run_inside(&sql, protocol).await;
+                let lacks_conversion = |done: &Result<(), StepError>| matches!(done, Err(StepError::Raised(it)) if convert::lacks_conversion(&it.error));
                 // An import's source gets no functions of ours.
                 if lacks_conversion(&done)
-                    && self.exec.catalog().import_routes().any(|(route, _)| route.is_passing())
+                    && self.host.catalog().import_routes().any(|(route, _)| route.is_passing())
                 {
-                    let portable = frame.portable_statement(text, &self.exec.catalog());
-                    done = self.run_inside(&portable, protocol).await;
+                    let portable = frame.portable_statement(text, &self.host.catalog());
+                    done = self.host.run_inside(&portable, protocol).await;
                 }
                 if lacks_conversion(&done) {
                     let all: Vec<_> = frame.conversions.iter().flatten().cloned().collect();
                     self.make_conversions(&all).await?;
-                    done = self.run_inside(&sql, protocol).await;
+                    done = self.host.run_inside(&sql, protocol).await;
                 }
                 done?;
-                self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
+                self.host.programs_mut().affected +=
+                    u64::try_from(self.values().row_count).unwrap_or(0);
                 return self.warned();
             }
             Instruction::Select { query, into } => {
@@ -229,12 +228,12 @@ impl Session {
                 }
             }
             Instruction::Call { database, name, arguments } => {
-                let database = database.as_deref().or(self.exec.state.database());
+                let database = database.as_deref().or(self.state().database());
                 let database = database.ok_or_else(SqlError::no_database)?.to_owned();
                 let name = TableName { database, table: name.clone() };
-                let outer = self.nest()?;
+                let outer = self.host.programs_mut().nest()?;
                 let done = Box::pin(self.enter_procedure(frame, name, arguments, protocol)).await;
-                self.nesting = outer;
+                self.host.programs_mut().nesting = outer;
                 return done;
             }
             Instruction::Signal { again, state, message, number } => {
@@ -252,11 +251,11 @@ impl Session {
     }
 
     /// Raises the last statement's last warning, if any, as a condition.
-    fn warned(&self) -> Result<(), ProcedureStepError> {
-        let Some((number, message)) = self.exec.diagnostics.last_warning() else { return Ok(()) };
+    fn warned(&mut self) -> Result<(), StepError> {
+        let Some((number, message)) = self.host.diagnostics().last_warning() else { return Ok(()) };
         let state = if number == er::SP_FETCH_NO_DATA { b"02000" } else { b"01000" };
         let error = SqlError::from_server(number, *state, message.to_vec());
-        Err(ProcedureStepError::Raised(Condition { error, is_warning: true }))
+        Err(StepError::Raised(Condition { error, is_warning: true }))
     }
 
     async fn select_into(
@@ -264,11 +263,12 @@ impl Session {
         frame: &mut Frame,
         query: &SqlTemplate,
         into: &[Target],
-    ) -> Result<(), ProcedureStepError> {
-        let query = frame.written(query, &self.exec.catalog());
-        if let Some(sql) = convert::into_user_variables(&query, into, self.exec.mode) {
-            self.response(&sql).await?;
-            self.affected += u64::try_from(self.exec.values.row_count).unwrap_or(0);
+    ) -> Result<(), StepError> {
+        let query = frame.written(query, &self.host.catalog());
+        if let Some(sql) = convert::into_user_variables(&query, into, self.mode()) {
+            self.host.execute(&sql).await?;
+            self.host.programs_mut().affected +=
+                u64::try_from(self.values().row_count).unwrap_or(0);
             return self.warned();
         }
         let mut wanted = Vec::new();
@@ -280,7 +280,7 @@ impl Session {
                 Target::User(_) => Digits::Printed,
             });
         }
-        let query = with_digits(&query, self.exec.mode, &wanted).unwrap_or(query);
+        let query = with_digits(&query, self.mode(), &wanted).unwrap_or(query);
         let mut rows = self.exact_rows(&query).await?;
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";
@@ -294,32 +294,31 @@ impl Session {
             return Err(SqlError::of_program(1172, b"42000", text).into());
         }
         let found = !rows.rows.is_empty();
-        self.exec.values.row_count = found.into();
-        if !inner::calculates_found_rows(&query) {
-            self.exec.values.found_rows = found.into();
+        self.values().row_count = found.into();
+        if !calculates_found_rows(&query) {
+            self.values().found_rows = found.into();
         }
         let Some(row) = rows.rows.pop() else {
-            self.exec.diagnostics.push(Level::Warning, er::SP_FETCH_NO_DATA, NO_DATA_TEXT);
+            self.host.diagnostics().push(Level::Warning, er::SP_FETCH_NO_DATA, NO_DATA_TEXT);
             return self.warned();
         };
-        self.affected += 1;
+        self.host.programs_mut().affected += 1;
         let cells = self.typed_row(&rows.columns, &row);
         self.put(frame, into.iter().cloned().zip(cells).collect()).await
     }
 
     /// Evaluates a condition. NULL counts as false.
-    async fn is_true(
-        &mut self,
-        frame: &Frame,
-        condition: &SqlTemplate,
-    ) -> Result<bool, ProcedureStepError> {
+    async fn is_true(&mut self, frame: &Frame, condition: &SqlTemplate) -> Result<bool, StepError> {
         if let Some(value) = frame.computed(condition) {
             return Ok(value.is_some_and(|value| value != 0));
         }
         let sql =
-            [b"SELECT (", frame.written(condition, &self.exec.catalog()).as_slice(), b") IS TRUE"]
+            [b"SELECT (", frame.written(condition, &self.host.catalog()).as_slice(), b") IS TRUE"]
                 .concat();
-        let cell = subqueries::evaluate(self, &sql, async |it, sql| it.cell(sql).await).await?;
+        let cell = with_subquery_locks(self.host, &sql, async |host, sql| {
+            Interpreter::new(host).cell(sql).await
+        })
+        .await?;
         Ok(cell.value.as_deref() == Some(b"1"))
     }
 
@@ -328,7 +327,7 @@ impl Session {
         frame: &mut Frame,
         variable: usize,
         value: &SqlTemplate,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await;
         let cell = cell.inspect_err(|_| frame.fail_assignment(variable))?;
         self.put(frame, vec![(Target::Local(variable), cell)]).await
@@ -341,7 +340,7 @@ impl Session {
         state: Option<[u8; 5]>,
         message: Option<&SqlTemplate>,
         number: Option<&SqlTemplate>,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let handled = frame.condition().filter(|_| again).cloned();
         if again && handled.is_none() {
             let text = "RESIGNAL when handler not active";
@@ -373,18 +372,14 @@ impl Session {
         }
         if condition.is_warning {
             let SqlError { number, message, .. } = &condition.error;
-            self.exec.diagnostics.push(Level::Warning, *number, message.clone());
+            self.host.diagnostics().push(Level::Warning, *number, message.clone());
         }
-        Err(ProcedureStepError::Raised(condition))
+        Err(StepError::Raised(condition))
     }
 
-    async fn told(
-        &mut self,
-        frame: &Frame,
-        text: &SqlTemplate,
-    ) -> Result<String, ProcedureStepError> {
+    async fn told(&mut self, frame: &Frame, text: &SqlTemplate) -> Result<String, StepError> {
         let cell = self
-            .cell(&convert::as_query(&frame.written(text, &self.exec.catalog()), self.exec.mode))
+            .cell(&convert::as_query(&frame.written(text, &self.host.catalog()), self.mode()))
             .await?;
         Ok(String::from_utf8_lossy(cell.value.as_deref().unwrap_or_default()).into_owned())
     }
@@ -395,8 +390,8 @@ impl Session {
         frame: &mut Frame,
         number: Option<&SqlTemplate>,
         asked: &[(Target, DiagnosticsItem)],
-    ) -> Result<(), ProcedureStepError> {
-        let (mut area, rows) = (self.exec.diagnostics.clone(), self.exec.values.row_count);
+    ) -> Result<(), StepError> {
+        let (mut area, rows) = (self.host.diagnostics().clone(), self.values().row_count);
         let all = frame.condition().map_or_else(|| area.conditions(), |it| vec![it.error.clone()]);
         let number = match number {
             None => None,
@@ -430,7 +425,7 @@ impl Session {
         } else {
             self.put(frame, asked.iter().map(|it| (it.0.clone(), value(it.1))).collect()).await?;
         }
-        self.exec.diagnostics = area;
+        *self.host.diagnostics() = area;
         Ok(())
     }
 
@@ -441,13 +436,13 @@ impl Session {
         name: TableName,
         arguments: &[Argument],
         protocol: Protocol,
-    ) -> Result<(), ProcedureStepError> {
+    ) -> Result<(), StepError> {
         let shown = format!("{}.{}", name.database, name.table);
         self.check_recursion(&name).await?;
         let definition = self.definition(Routine::Procedure, &name).await;
         // An account without EXECUTE does not learn whether the procedure exists.
         let definer = definition.as_ref().ok().and_then(|found| found.definer.as_ref());
-        self.check_execute(&name, definer, &self.exec.catalog())?;
+        self.host.check_execute(&name, definer)?;
         let definition = definition?;
         let procedure = definition.procedure.clone();
         let (expected, got) = (procedure.parameters.len(), arguments.len());
@@ -475,7 +470,7 @@ impl Session {
         }
         let given = self.argument_values(caller, &inputs).await?;
         let before = self.enter_context(&definition, &name)?;
-        self.called.push(name.clone());
+        self.host.programs_mut().called.push(name.clone());
         let mut frame = Frame::new(procedure.clone());
         let kinds = procedure.variables.iter().map(|variable| self.conversion(&variable.kind));
         frame.conversions = kinds.collect();
@@ -486,15 +481,10 @@ impl Session {
             self.run_body(&name, &mut frame, protocol).await
         };
         let run = run.await;
-        self.called.pop();
+        self.host.programs_mut().called.pop();
         self.leave_context(before);
         match run {
-            // A handler in the caller may catch it.
-            Err(ProcedureStepError::Ended(Failure::Sql(error)))
-                if self.can_continue_after(&error) =>
-            {
-                return Err(error.into());
-            }
+            Err(StepError::Ended(failure)) => return Err(self.raise(failure)),
             run => run?,
         }
         for (number, direction) in procedure.parameters.iter().enumerate() {
@@ -512,24 +502,27 @@ impl Session {
         name: &TableName,
         frame: &mut Frame,
         protocol: Protocol,
-    ) -> Result<(), ProcedureStepError> {
-        let (version, began) = (SchemaVersion::of(&self.exec.catalog()), Instant::now());
+    ) -> Result<(), StepError> {
+        let (version, began) = (SchemaVersion::of(&self.host.catalog()), Instant::now());
         let has_loop = frame.procedure.has_loop();
-        let is_short = !has_loop || self.exec.shared.memos.short_loops.get(version, name).is_some();
-        let is_short = is_short && self.running_writes.scopes == 0;
-        match is_short.then(|| self.pushdown(frame, protocol)).flatten() {
-            Some(pushed) => Box::pin(self.run_pushed(frame, pushed)).await?,
-            None => self.run_program(frame, protocol).await.map_err(ProcedureStepError::Ended)?,
+        let is_short = !has_loop || self.host.cache().short_loops.get(version, name).is_some();
+        let mut outputs = None;
+        if is_short && !self.host.status().is_in_statement {
+            outputs = Box::pin(self.host.run_on_one_shard(frame, protocol)).await?;
+        }
+        match outputs {
+            Some(outputs) => Box::pin(self.take_outputs(frame, outputs)).await?,
+            None => self.run_program(frame, protocol).await.map_err(StepError::Ended)?,
         }
         if has_loop && began.elapsed() < SHORT_CALL {
-            self.exec.shared.memos.short_loops.put(version, name.clone(), ());
+            self.host.cache().short_loops.put(version, name.clone(), ());
         }
         Ok(())
     }
 
     /// Refuses a call that would exceed the session's `max_sp_recursion_depth`.
-    async fn check_recursion(&mut self, name: &TableName) -> Result<(), ProcedureStepError> {
-        let depth = self.called.iter().filter(|running| *running == name).count();
+    async fn check_recursion(&mut self, name: &TableName) -> Result<(), StepError> {
+        let depth = self.host.programs().called.iter().filter(|running| *running == name).count();
         if depth == 0 {
             return Ok(());
         }
@@ -545,19 +538,6 @@ impl Session {
             name.table
         );
         Err(SqlError::of_program(1456, b"HY000", &text).into())
-    }
-
-    /// Whether a handler may catch the error. A statement that has lost its transaction must end.
-    /// So must one that may have committed: a handler would retry it, or report a rollback.
-    fn can_continue_after(&self, error: &SqlError) -> bool {
-        !self.is_interrupted(error)
-            && !error.may_have_committed()
-            && (self.running_writes.scopes == 0 || self.exec.transaction.has_begun())
-    }
-
-    /// Whether the error comes from KILL, which no handler may catch.
-    fn is_interrupted(&self, error: &SqlError) -> bool {
-        error.number == er::QUERY_INTERRUPTED && self.exec.registration.kill.state().is_some()
     }
 }
 
