@@ -36,6 +36,9 @@ pub struct Args {
     /// Number of rounds
     #[arg(long, default_value_t = 9)]
     pub turns: usize,
+    /// Measure only the cases whose name contains this text
+    #[arg(long)]
+    pub only: Option<String>,
     /// Run one round on small tables, which only checks that the benchmark works
     #[arg(long)]
     pub smoke: bool,
@@ -53,7 +56,10 @@ pub fn run(args: Args) -> Result<()> {
     let runtime = runtime.context("starting a runtime")?;
     let lines = runtime.block_on(measure(&args))?;
     let rows = if args.smoke { 5_000 } else { LARGE_UPDATE_ROWS };
-    let markdown = report::markdown(&lines) + &runtime.block_on(measure_large_update(rows))?;
+    let mut markdown = report::markdown(&lines);
+    if args.only.is_none() {
+        markdown += &runtime.block_on(measure_large_update(rows))?;
+    }
     println!("{markdown}");
     let Some(folder) = &args.results else { return Ok(()) };
     fs::create_dir_all(folder).context("creating the results directory")?;
@@ -84,7 +90,8 @@ async fn measure(args: &Args) -> Result<Vec<Line>> {
         }
     }
     let (mut lines, mut fresh) = (Vec::new(), rows * GROWTH);
-    for case in cases::ALL {
+    let only = args.only.as_deref().unwrap_or_default();
+    for case in cases::ALL.iter().filter(|it| it.name.contains(only)) {
         let mut times: [Vec<f64>; 4] = Default::default();
         for _ in 0..turns {
             for (session, times) in sessions.iter_mut().zip(&mut times) {

@@ -281,19 +281,48 @@ async fn round_trips_of_batched_writes_do_not_grow_with_their_rows() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trigger_on_other_tables_costs_only_its_own_statements_per_row() -> Result<()> {
     let (_cluster, mut client) = with_tables(1).await?;
-    let setup = [
-        "CREATE TABLE total (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
-        "INSERT INTO total VALUES (0, 0), (1, 0)",
-        "CREATE TRIGGER adding AFTER UPDATE ON a FOR EACH ROW UPDATE total SET n = n + NEW.n WHERE id = NEW.id % 2",
-    ];
-    sql::run(&mut client, &setup).await?;
+    let trigger = "CREATE TRIGGER adding AFTER UPDATE ON a FOR EACH ROW UPDATE b SET n = n + NEW.n WHERE id = NEW.next";
+    sql::run(&mut client, &[trigger]).await?;
 
     let steps = analyze(&mut client, "UPDATE a SET n = id WHERE id <= 200").await?;
     ensure!(steps.round_trips < 250, "{} round trips", steps.round_trips);
-    assert_eq!(
-        sql::rows(&mut client, "SELECT n FROM total ORDER BY id").await?,
-        [["10100"], ["10000"]]
-    );
+    assert_eq!(sql::value(&mut client, "SELECT SUM(n) FROM b WHERE n = id - 1").await?, "20100");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_assumption_about_conflicts_restarts_the_statement() -> Result<()> {
+    let (_cluster, mut client) = with_tables(1).await?;
+    sql::run(&mut client, &["CREATE TABLE c (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)"])
+        .await?;
+    let source = |first: u64| {
+        format!("INTO c SELECT next, 0 FROM a WHERE id BETWEEN {first} AND {first} + 19")
+    };
+    let ignore = |first| format!("INSERT IGNORE {}", source(first));
+    let upsert = |first| format!("INSERT {} ON DUPLICATE KEY UPDATE c.n = c.n + 1", source(first));
+
+    // Each series ends with half of its keys new.
+    let series = [
+        (ignore(100), 20),
+        (ignore(120), 20),
+        (ignore(130), 10),
+        (upsert(100), 40),
+        (upsert(100), 40),
+        (upsert(140), 30),
+    ];
+    for (statement, affected) in series {
+        client.query_drop(&statement).await?;
+        assert_eq!(client.affected_rows(), affected, "{statement}");
+    }
+    assert_eq!(sql::rows(&mut client, "SELECT COUNT(*), SUM(n) FROM c").await?, [["60", "50"]]);
+
+    // The assumption expires, so a slow run may not use it every time.
+    let mut looks_up = true;
+    for first in (200..400).step_by(20) {
+        let steps = analyze(&mut client, &ignore(first)).await?;
+        looks_up &= steps.names.iter().any(|it| it.starts_with("find the conflicting rows"));
+    }
+    ensure!(!looks_up, "no INSERT IGNORE assumed that its keys are new");
     Ok(())
 }
 

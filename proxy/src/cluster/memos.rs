@@ -14,9 +14,19 @@ pub(crate) struct SourceView {
     pub(crate) clauses: Clauses,
 }
 
+/// How many of a statement's new rows had an existing key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Conflicted {
+    None,
+    Some,
+    All,
+}
+
 /// All caches of a proxy.
 #[derive(Default)]
 pub(crate) struct Memos {
+    /// What the last staged upsert of a table found.
+    pub(crate) conflicts: Memo<shardline_model::id::TableId, Conflicted>,
     /// Whether a table has a unique key on a column prefix.
     pub(crate) prefix_keys: Memo<TableName, bool>,
     /// The databases and digests of the row-by-row writes that a server has accepted.

@@ -20,6 +20,7 @@ use super::{
     write::WriteSteps,
 };
 use bytes::Bytes;
+use conflicts::Lookup;
 use ids::Placeholders;
 use shardline_backend::{
     TextLimits,
@@ -30,7 +31,7 @@ use shardline_error::{
     SqlError,
     failure::{BackendFailure, Failure, server_error},
 };
-use shardline_model::{catalog::Catalog, er, id::ShardId, sql::quote_qualified};
+use shardline_model::{catalog::Catalog, id::ShardId, sql::quote_qualified};
 use shardline_router::plan::{InsertId, StagedWrite};
 use shardline_txn_driver::open::BackendThread;
 use shardline_wire::{
@@ -63,8 +64,7 @@ struct StagedApply<'a> {
     plan: &'a StagedWrite,
     note: &'a WriteSetEntry,
     steps: WriteSteps,
-    /// Whether an upsert locks only rows that exist, and no gaps.
-    is_optimistic: bool,
+    lookup: Lookup,
     placeholders: Option<Placeholders>,
     /// The first id that a server has generated for a placeholder.
     first_id: Option<u64>,
@@ -97,29 +97,29 @@ impl Executor {
             && !(run.traits.returns_rows
                 || run.traits.assigns_variables
                 || plan.compute.stays_home);
-        let attempt = |is_optimistic| StagedApply {
-            plan,
-            note,
-            steps: WriteSteps::new(own),
-            is_optimistic,
-            placeholders: None,
-            first_id: None,
-        };
         self.allow_no_wait(own);
-        let mut rehearsed =
-            self.stage_and_apply(attempt(is_optimistic), &run, shards.clone()).await;
-        if self.restart_in_order(&rehearsed).await {
-            let again = self.stage_and_apply(attempt(is_optimistic), &run, shards.clone());
-            rehearsed = Box::pin(again).await;
-        }
-        // Another transaction may have inserted one of the keys in the meantime.
-        if is_optimistic
-            && matches!(&rehearsed, Err(Failure::Sql(error)) if error.number == er::DUP_ENTRY)
-            && if own { self.restart_statement().await } else { self.transaction.is_open() }
-        {
+        let mut lookup = match is_optimistic {
+            true if own => self.first_lookup(plan).await,
+            true => Lookup::Existing,
+            false => Lookup::ByKey,
+        };
+        let rehearsed = loop {
+            let steps = WriteSteps::new(own);
+            let attempt =
+                StagedApply { plan, note, steps, lookup, placeholders: None, first_id: None };
+            let done = self.stage_and_apply(attempt, &run, shards.clone()).await;
+            if self.restart_in_order(&done).await {
+                lookup = lookup.without_assumption();
+                continue;
+            }
+            let error = if let Err(Failure::Sql(error)) = &done { error.number } else { 0 };
+            match lookup.after_error(error) {
+                Some(next) if own && self.restart_statement().await => lookup = next,
+                Some(next) if !own && self.transaction.is_open() => lookup = next,
+                _ => break done,
+            }
             self.diagnostics.clear();
-            rehearsed = Box::pin(self.stage_and_apply(attempt(false), &run, shards)).await;
-        }
+        };
         self.running.catalog = around;
         let rehearsed = if own { self.end_statement(rehearsed).await? } else { rehearsed? };
         self.finish_staged_response(&run, rehearsed).await
@@ -176,7 +176,7 @@ impl Executor {
         let plan = applying.plan;
         self.fill_all(&plan.compute, scratch, true).await?;
         if let Some(conflicts) = &plan.conflicts {
-            self.fill_conflicts(plan, conflicts, applying.is_optimistic, scratch).await?;
+            self.fill_conflicts(plan, conflicts, applying.lookup, scratch).await?;
             self.finish_filling(scratch).await?;
         }
         time_zone::enter(plan, scratch, self.state())?;

@@ -43,6 +43,8 @@ pub struct Conflicts {
     pub select_keys: String,
     /// Whether a unique key has a string column, of which it may cover only a prefix.
     pub may_have_prefix: bool,
+    /// Whether a conflict only skips the new row, as with INSERT IGNORE.
+    pub only_skips: bool,
 }
 
 /// Stores an upsert's new rows in a table without keys, to learn their unique key values.

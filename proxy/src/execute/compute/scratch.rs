@@ -110,6 +110,11 @@ impl ComputeConnection {
         self.lost
     }
 
+    /// How many rows its tables have received.
+    pub(in crate::execute) fn rows_loaded(&self) -> usize {
+        self.rows
+    }
+
     pub(in crate::execute) fn shard(&self) -> ShardId {
         self.connection.shard()
     }

@@ -3,17 +3,24 @@
 //! Locking a key that does not exist locks the gap around it, and two upserts into one gap then
 //! deadlock. So the first attempt locks only rows that it has seen, by primary key. If it has missed
 //! one, the shard rejects the new row as a duplicate, and the second attempt locks by unique key.
+//!
+//! A series of statements usually finds only new keys, or only existing ones. If the last statement on
+//! the table did, the next one assumes the same, and starts again if it is wrong.
 
 use super::batch::condition;
-use crate::execute::{Executor, compute::scratch::ComputeConnection};
+use crate::{
+    cluster::memos::Conflicted,
+    execute::{Executor, compute::scratch::ComputeConnection},
+};
 use shardline_backend::TextLimits;
-use shardline_error::failure::Failure;
+use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::memo::SchemaVersion;
-use shardline_model::{id::ShardId, sql::quote_qualified};
+use shardline_model::{er, id::ShardId, sql::quote_qualified};
 use shardline_router::{
     compute::keys::{any_of, in_rounds},
     plan::{
-        ConflictProbe, Conflicts, Fetch, KeyColumn, Scatter, ShardStatement, StagedWrite, shard_tag,
+        ConflictProbe, Conflicts, Fetch, KeyColumn, RowDelta, Scatter, ShardStatement, StagedWrite,
+        shard_tag,
     },
 };
 use std::collections::BTreeMap;
@@ -26,16 +33,80 @@ const KEYS_MAX: usize = 1_000_000;
 /// For each shard, conditions of which a row must match one.
 type Conditions = BTreeMap<ShardId, Vec<Vec<u8>>>;
 
+/// How an attempt finds the conflicting rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lookup {
+    /// It assumes that there are none. A shard rejects any duplicate.
+    AssumeNone,
+    /// It assumes that every primary key exists, and locks them without waiting.
+    AssumeAll,
+    /// It locks only the rows that it has seen.
+    Existing,
+    /// It locks the unique keys, or their gaps.
+    ByKey,
+}
+
+impl Lookup {
+    pub(super) fn without_assumption(self) -> Self {
+        if self == Self::ByKey { self } else { Self::Existing }
+    }
+
+    /// Returns the next attempt, if this one may have failed because it missed a row.
+    pub(super) fn after_error(self, number: u16) -> Option<Self> {
+        match (self, number) {
+            (Self::AssumeNone | Self::AssumeAll, er::DUP_ENTRY) => Some(Self::Existing),
+            (Self::Existing, er::DUP_ENTRY) => Some(Self::ByKey),
+            _ => None,
+        }
+    }
+}
+
 impl Executor {
+    /// Chooses the first attempt of a statement that has a transaction of its own.
+    pub(super) async fn first_lookup(&self, plan: &StagedWrite) -> Lookup {
+        let (Some(catalog), Some(target)) = (&self.running.catalog, plan.outcomes.first()) else {
+            return Lookup::Existing;
+        };
+        let Some(table) = catalog.table_by_id(target.id) else { return Lookup::Existing };
+        let last = self.shared.memos.conflicts.get(SchemaVersion::of(catalog), &target.id);
+        // A row that the statement itself changes again could hide the duplicate from its shard.
+        let is_rejected = plan.conflicts.as_ref().is_some_and(|it| it.only_skips)
+            && !table.relies_on_generated_ids();
+        let has_one_key =
+            plan.conflicts.iter().flat_map(|it| &it.probe).any(|it| it.keys.len() == 1);
+        match (last.filter(|_| !catalog.has_unowned_rows(table)), target.shards.first()) {
+            (Some(Conflicted::None), Some(shard)) if is_rejected => {
+                let name = target.table.clone().into();
+                let can_roll_back =
+                    self.shared.distributed.is_transactional(catalog, *shard, &name);
+                if Box::pin(can_roll_back).await { Lookup::AssumeNone } else { Lookup::Existing }
+            }
+            (Some(Conflicted::All), _) if has_one_key && self.mode().is_mariadb() => {
+                Lookup::AssumeAll
+            }
+            _ => Lookup::Existing,
+        }
+    }
+
+    fn note_conflicts(&self, target: &RowDelta, found: Conflicted) {
+        if let Some(catalog) = &self.running.catalog {
+            self.shared.memos.conflicts.put(SchemaVersion::of(catalog), target.id, found);
+        }
+    }
+
     /// Adds the conflicting rows to the target's temporary table, once the statement's input is there.
     pub(super) async fn fill_conflicts(
         &mut self,
         plan: &StagedWrite,
         conflicts: &Conflicts,
-        is_optimistic: bool,
+        lookup: Lookup,
         scratch: &mut ComputeConnection,
     ) -> Result<(), Failure> {
-        let fetch = &plan.compute.fetches[0];
+        let (fetch, target) = (&plan.compute.fetches[0], plan.outcomes.first());
+        if lookup == Lookup::AssumeNone {
+            target.into_iter().for_each(|it| self.note_conflicts(it, Conflicted::None));
+            return Ok(());
+        }
         let conditions = match (&conflicts.known, &conflicts.probe) {
             _ if conflicts.may_have_prefix && self.has_prefix_key(fetch, scratch).await? => None,
             (Some(known), _) => Some(
@@ -48,25 +119,68 @@ impl Executor {
             (None, Some(probe)) => self.probe_keys(plan, probe, conflicts, scratch).await?,
             (None, None) => None,
         };
-        let Some(mut conditions) = conditions else {
+        let Some(conditions) = conditions else {
+            target.into_iter().for_each(|it| self.note_conflicts(it, Conflicted::Some));
             return self.fill_more(fetch, &conflicts.parts, scratch).await;
         };
         // The conditions' literals assume this state.
         let own = self.begin_writing(true)?;
-        let filled = async {
-            let mut hint = "";
-            if let Some(target) = plan.outcomes.first().filter(|_| is_optimistic) {
-                conditions = self.existing_keys(fetch, conflicts, &target.key, &conditions).await?;
-                hint = " FORCE INDEX (PRIMARY)";
+        let filled = match target.filter(|_| lookup != Lookup::ByKey) {
+            Some(target) => {
+                self.fill_existing(plan, conflicts, target, conditions, lookup, scratch).await
             }
-            for parts in queries(&conflicts.parts, fetch.head, hint, &conditions) {
-                self.fill_more(fetch, &parts, scratch).await?;
-            }
-            Ok(())
+            None => self.fill_matching(fetch, conflicts, "", &conditions, scratch).await,
         };
-        let filled = filled.await;
         self.end_writing(own);
         filled
+    }
+
+    /// Locks and fetches the rows that match, and no gaps.
+    async fn fill_existing(
+        &mut self,
+        plan: &StagedWrite,
+        conflicts: &Conflicts,
+        target: &RowDelta,
+        mut conditions: Conditions,
+        lookup: Lookup,
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        let fetch = &plan.compute.fetches[0];
+        let (wanted, before) =
+            (conditions.values().map(Vec::len).sum::<usize>(), scratch.rows_loaded());
+        // Only a step on several shards does not wait, so only its gap locks cannot deadlock.
+        let is_assumed = lookup == Lookup::AssumeAll && conditions.len() > 1 && wanted <= BATCH_MAX;
+        if !is_assumed {
+            conditions = self.existing_keys(fetch, conflicts, &target.key, &conditions).await?;
+        }
+        self.fill_matching(fetch, conflicts, " FORCE INDEX (PRIMARY)", &conditions, scratch)
+            .await?;
+
+        let found = match scratch.rows_loaded() - before {
+            0 => Conflicted::None,
+            rows if rows == wanted => Conflicted::All,
+            _ => Conflicted::Some,
+        };
+        self.note_conflicts(target, found);
+        if is_assumed && found != Conflicted::All {
+            // As for a locked row, the statement starts again, which releases the gaps.
+            return Err(SqlError::table_lock_timeout().into());
+        }
+        Ok(())
+    }
+
+    async fn fill_matching(
+        &mut self,
+        fetch: &Fetch,
+        conflicts: &Conflicts,
+        hint: &str,
+        conditions: &Conditions,
+        scratch: &mut ComputeConnection,
+    ) -> Result<(), Failure> {
+        for parts in queries(&conflicts.parts, fetch.head, hint, conditions) {
+            self.fill_more(fetch, &parts, scratch).await?;
+        }
+        Ok(())
     }
 
     /// Returns conditions on the primary keys of the rows that match now.

@@ -31,6 +31,7 @@ pub(super) struct ConflictsForm {
     known: Option<ConflictKeys>,
     /// The tokens of the column list and the rows, if evaluating them twice is harmless.
     rows: Option<Range<usize>>,
+    only_skips: bool,
 }
 
 impl ConflictsForm {
@@ -80,7 +81,8 @@ impl ConflictsForm {
             && !functions::assigns_variables(pieces);
         let known = ConflictKeys::of(pieces, catalog, &table);
         let key = key_columns(&table, &primary_key(&table)?.columns, &columns::all(&table).ok()?);
-        Some(Self { table, key, keys, known, rows: is_steady.then_some(start..end) })
+        let only_skips = ignores && !pieces.is_word(end, "ON");
+        Some(Self { table, key, keys, known, rows: is_steady.then_some(start..end), only_skips })
     }
 
     /// Builds the step for one execution.
@@ -105,6 +107,7 @@ impl ConflictsForm {
             parts: compute.all_rows(values, editor.input),
             known,
             probe,
+            only_skips: self.only_skips,
             select_keys: format!("{} FROM {name}", self.reads(&self.key)),
             may_have_prefix: table.unique_keys.iter().flat_map(|key| &key.columns).any(is_string),
         }

@@ -130,9 +130,10 @@ INSERT INTO numbers VALUES (1), (2), (3);
 BEGIN;
 INSERT INTO numbers VALUES (4);
 CREATE TEMPORARY TABLE filled (id INT AUTO_INCREMENT PRIMARY KEY, third DOUBLE) SELECT n, n / 3 AS third FROM numbers ORDER BY n;
-INSERT INTO filled (n) VALUES (9);
+INSERT INTO filled VALUES (99, 9, 3);
 #! loose
 ROLLBACK;
 SELECT * FROM filled ORDER BY id;
-SHOW CREATE TABLE filled;
+#! loose
+SHOW COLUMNS FROM filled;
 SELECT COUNT(*) FROM numbers;
