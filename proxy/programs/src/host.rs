@@ -20,8 +20,8 @@ use std::sync::Arc;
 pub trait Host {
     /// What has been checked of the statement that a query is a part of. By default, nothing.
     type Context: Copy + Default;
-    /// A transaction for several queries.
-    type Snapshot;
+    /// Makes several statements as atomic as one.
+    type Scope;
 
     /// Its variables.
     fn variables(&self) -> &Variables;
@@ -78,12 +78,12 @@ pub trait Host {
         protocol: Protocol,
     ) -> Result<Option<Outputs>, StepError>;
 
-    /// Begins a transaction whose queries share a snapshot.
-    fn begin_snapshot(&mut self) -> Result<Self::Snapshot, SqlError>;
-    /// Commits it if `done` is a success, and otherwise rolls it back.
-    async fn end_snapshot<T>(
+    /// Begins a transaction, or sets a savepoint. With `has_snapshot`, its queries share one.
+    fn begin_scope(&mut self, has_snapshot: bool) -> Result<Self::Scope, SqlError>;
+    /// Keeps its changes if `done` is a success, and otherwise rolls them back.
+    async fn end_scope<T>(
         &mut self,
-        snapshot: Self::Snapshot,
+        scope: Self::Scope,
         done: Result<T, Failure>,
     ) -> Result<T, Failure>;
     /// Begins the savepoint level of a trigger or function.

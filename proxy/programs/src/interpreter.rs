@@ -9,6 +9,7 @@ mod cursors;
 mod details;
 mod inline;
 mod queries;
+mod statement;
 mod subqueries;
 
 pub use convert::{Cell, as_query, lacks_conversion};
@@ -31,7 +32,7 @@ use shardline_router::{
     plan::{Routine, TableName},
     procedure::{
         self, Argument, DiagnosticsItem, Digits, Instruction, ParameterMode, SqlTemplate, Target,
-        with_digits,
+        VariableType, with_digits,
     },
     template::SessionValues,
 };
@@ -83,7 +84,9 @@ impl<'h, H: Host> Interpreter<'h, H> {
             let instead = "write the CALL directly in the procedure";
             return Err(SqlError::not_supported(what, instead).into());
         }
-        let program = procedure::read_call(sql, self.mode());
+        let database = self.state().database().unwrap_or_default();
+        let sql = procedure::with_declared_types(sql, self.mode(), database, &self.host.catalog());
+        let program = procedure::read_call(&sql, self.mode());
         let mut frame = Frame::new(Arc::new(program.map_err(|it| SqlError::refused(&it))?));
         frame.strings = self.string_settings();
         self.host.programs_mut().affected = 0;
@@ -118,8 +121,15 @@ impl<'h, H: Host> Interpreter<'h, H> {
                 self.host.check_interrupt().await?;
             }
             frame.at += 1;
-            let back = match instruction {
-                Instruction::Unless { after, .. } => *after,
+            let back = match (instruction, procedure.code.get(frame.at)) {
+                (Instruction::Unless { after, .. }, _) => *after,
+                // The operand of a CASE.
+                (Instruction::Set { variable, .. }, Some(Instruction::Unless { after, .. }))
+                    if procedure.variables[*variable].kind == VariableType::Any
+                        && procedure.variables[*variable].name == "CASE" =>
+                {
+                    *after
+                }
                 _ => frame.at,
             };
             let done = Box::pin(self.step(frame, instruction, protocol)).await;
@@ -134,9 +144,9 @@ impl<'h, H: Host> Interpreter<'h, H> {
             }
             let raised = match done {
                 Ok(()) => continue,
-                // InnoDB lets no handler inside a trigger or function catch this.
+                // No handler inside a trigger or function can catch these.
                 Err(StepError::Raised(Condition { error, is_warning: false }))
-                    if error.number == er::LOCK_WAIT_TIMEOUT
+                    if [er::LOCK_WAIT_TIMEOUT, er::STATEMENT_TIMEOUT].contains(&error.number)
                         && self.host.status().is_in_substatement =>
                 {
                     return Err(error.into());
@@ -166,33 +176,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         protocol: Protocol,
     ) -> Result<(), StepError> {
         match instruction {
-            Instruction::Run(text) => {
-                let sql = frame.statement(text, &self.host.catalog());
-                if let Some(appended) = &mut frame.appended {
-                    let is_added = appended.add(&sql, self.mode());
-                    return is_added.then_some(()).ok_or_else(|| {
-                        SqlError::internal("a trigger's statement is no plain INSERT").into()
-                    });
-                }
-                let mut done = self.host.run_inside(&sql, protocol).await;
-                let lacks_conversion = |done: &Result<(), StepError>| matches!(done, Err(StepError::Raised(it)) if convert::lacks_conversion(&it.error));
-                // An import's source gets no functions of ours.
-                if lacks_conversion(&done)
-                    && self.host.catalog().import_routes().any(|(route, _)| route.is_passing())
-                {
-                    let portable = frame.portable_statement(text, &self.host.catalog());
-                    done = self.host.run_inside(&portable, protocol).await;
-                }
-                if lacks_conversion(&done) {
-                    let all: Vec<_> = frame.conversions.iter().flatten().cloned().collect();
-                    self.make_conversions(&all).await?;
-                    done = self.host.run_inside(&sql, protocol).await;
-                }
-                done?;
-                self.host.programs_mut().affected +=
-                    u64::try_from(self.values().row_count).unwrap_or(0);
-                return self.warned();
-            }
+            Instruction::Run(text) => return self.run_statement(frame, text, protocol).await,
             Instruction::Select { query, into } => {
                 return self.select_into(frame, query, into).await;
             }
@@ -477,7 +461,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         frame.strings = self.string_settings();
         self.prepare_conversions(&frame.conversions).await;
         let run = async {
-            self.put(&mut frame, given).await?;
+            self.put_arguments(&mut frame, given, &before).await?;
             self.run_body(&name, &mut frame, protocol).await
         };
         let run = run.await;

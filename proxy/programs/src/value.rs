@@ -19,4 +19,5 @@ pub use instant::Instant;
 pub use literal::Value;
 pub(crate) use null::null_like;
 pub use result_format::ResultFormat;
+pub(crate) use typed::origin;
 pub use typed::{TypedValue, kept_by_cursor};

@@ -86,9 +86,14 @@ impl<H: Host> Run<'_, H> {
 
         let mut current: NewRow = vec![None; row.len()];
         for at in read {
-            let default = self.default_of(table, at).await?;
-            current[at] =
-                Some(default.unwrap_or_else(|| Value::implicit_default(&table.columns[at]).into()));
+            let column = &table.columns[at];
+            let implicit = || Value::implicit_default(column).into();
+            current[at] = Some(match self.default_of(table, at).await? {
+                Some(default) if columns_read(&default.sql, names, mode).is_empty() => default,
+                // A default that reads other columns has no value yet.
+                Some(_) if column.nullable => Value::Null.into(),
+                Some(_) | None => implicit(),
+            });
         }
         for &at in &insert.columns {
             let Some(given) = &mut row[at] else { continue };

@@ -407,7 +407,7 @@ impl<H: Host> Run<'_, H> {
             self.after_delete(info, &[&row]).await.map(|()| affected)
         };
         let deleted = deleted.await;
-        let Some(affected) = self.end_row(deleted).await? else { return Ok(0) };
+        let Some(affected) = self.end_row(deleted, true).await? else { return Ok(0) };
         self.fire(info, (false, RowEvent::Delete), &row, &mut Row::new()).await?;
         Ok(affected)
     }

@@ -319,11 +319,9 @@ impl<H: Host> Run<'_, H> {
         let done = match new {
             None => Box::pin(self.delete_children(&child, &condition)).await,
             Some(values) => {
-                // The literal of an unchanged part of the key could be another value.
-                let is_kept = |new: &Value, old| new.is_ambiguous() && new == old;
+                // An unchanged part of the key stays as the child has it.
                 let assigned = columns.into_iter().zip(values).zip(&keys[0]);
-                let assigned =
-                    assigned.filter(|((_, new), old)| !is_kept(new, *old)).map(|it| it.0);
+                let assigned = assigned.filter(|((_, new), old)| new != *old).map(|it| it.0);
                 Box::pin(self.update_children(&child, &condition, assigned.collect())).await
             }
         };

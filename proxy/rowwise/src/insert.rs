@@ -408,7 +408,7 @@ impl<H: Host> Run<'_, H> {
             {
                 return Err(info.key_taken_by_copy().into());
             }
-            let Some((outcome, Some(mut new))) = self.end_row(done).await? else { break };
+            let Some((outcome, Some(mut new))) = self.end_row(done, true).await? else { break };
             self.return_row(info, Some(&new)).await?;
             self.fire(info, (false, RowEvent::Insert), &Row::new(), &mut new).await?;
             let outcome =

@@ -129,6 +129,9 @@ pub trait Host {
     /// Returns the name of a function that converts its argument as storing it in the column does.
     async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String;
 
+    /// Whether a column is a `JSON` column of MariaDB.
+    async fn is_document(&mut self, table: &Table, column: &Column) -> Result<bool, Self::Failure>;
+
     /// Has a server convert a value as storing it in the column does.
     async fn convert(
         &mut self,
@@ -342,7 +345,11 @@ impl<'r, H: Host> Run<'r, H> {
     }
 
     /// Ends the savepoint of one row. Under IGNORE, a violated constraint skips the row.
-    async fn end_row<T>(&mut self, done: Result<T, H::Failure>) -> Result<Option<T>, H::Failure> {
+    async fn end_row<T>(
+        &mut self,
+        done: Result<T, H::Failure>,
+        warns: bool,
+    ) -> Result<Option<T>, H::Failure> {
         let error = done.as_ref().err().and_then(H::error_of);
         let is_ignored = |error: &&SqlError| {
             (self.ignores && constraints::is_violation(error))
@@ -355,7 +362,9 @@ impl<'r, H: Host> Run<'r, H> {
         };
         let error = error.clone();
         self.host.end_savepoint(true).await?;
-        self.host.warn(&error);
+        if warns {
+            self.host.warn(&error);
+        }
         self.skipped += 1;
         Ok(None)
     }

@@ -13,6 +13,15 @@ use shardline_router::{
 };
 use std::collections::BTreeSet;
 
+/// Where an assignment has a column of the source.
+enum Place<'c> {
+    /// It is the whole value for this column.
+    Copied(&'c Column),
+    /// It is an operand of arithmetic.
+    Operand,
+    Other,
+}
+
 /// An upsert that may read its source.
 pub(crate) struct SourceColumns<'i> {
     insert: &'i Insert,
@@ -45,22 +54,24 @@ impl<'i> SourceColumns<'i> {
     /// Takes the further columns from a row of the query, and returns the upsert for that row.
     pub(crate) fn bind(&self, row: &mut Vec<TypedValue>) -> Insert {
         let mut values = row.drain(row.len().saturating_sub(self.references.len())..);
-        let on_duplicate = self.assignments(|_, copied_to| {
+        let on_duplicate = self.assignments(|_, place| {
             let value = values.next()?;
-            let sql = match copied_to {
-                Some(column) => value.assigned(DataType::of(&column.column_type).storage()),
-                None => format!("({})", value.typed()),
+            let sql = match place {
+                Place::Copied(column) => {
+                    value.assigned(DataType::of(&column.column_type).storage())
+                }
+                Place::Operand => format!("({})", value.operand()),
+                Place::Other => format!("({})", value.json_argument()),
             };
             Some(sql.into())
         });
         Insert { on_duplicate, ..self.insert.clone() }
     }
 
-    /// Returns the assignments, with each reference outside subqueries passed through `replace`. That
-    /// also gets the assigned column, if the reference is its whole value.
+    /// Returns the assignments, with each reference outside subqueries passed through `replace`.
     fn assignments(
         &self,
-        mut replace: impl FnMut(Sql, Option<&Column>) -> Option<Sql>,
+        mut replace: impl FnMut(Sql, Place<'_>) -> Option<Sql>,
     ) -> Vec<(usize, Sql)> {
         let target = &self.insert.table;
         let mut visit = |column: usize, tokens: &Tokens<'_>, at: usize| {
@@ -84,8 +95,14 @@ impl<'i> SourceColumns<'i> {
             let is_column = is_of_source && !is(last + 1, TokenKind::LeftParen);
             let is_whole = (0..at).all(|at| is(at, TokenKind::LeftParen))
                 && (last + 1..tokens.len()).all(|at| is(at, TokenKind::RightParen));
-            let copied_to = is_whole.then(|| &target.columns[column]);
-            Some((last + 1 - at, is_column.then(|| replace(text.collect(), copied_to)).flatten()))
+            let is_operator =
+                |at: usize| matches!(tokens.text(at), b"+" | b"-" | b"*" | b"/" | b"%");
+            let place = match () {
+                () if is_whole => Place::Copied(&target.columns[column]),
+                () if is_operator(at.wrapping_sub(1)) || is_operator(last + 1) => Place::Operand,
+                () => Place::Other,
+            };
+            Some((last + 1 - at, is_column.then(|| replace(text.collect(), place)).flatten()))
         };
         let assignments = self.insert.on_duplicate.iter();
         assignments

@@ -53,6 +53,8 @@ impl<H: Host> Run<'_, H> {
             self.generate(info, &mut wanted).await?;
         }
         for at in self.fire(info, (true, RowEvent::Update), old, &mut wanted).await? {
+            // This mode allows only one assignment to a column.
+            assignments.retain(|it| !mode.simultaneous_assignment || it.0 != at);
             assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
         }
         let keys = self.unique_keys(info).into_iter().flatten().map(|part| part.0);
@@ -75,7 +77,8 @@ impl<H: Host> Run<'_, H> {
         self.host.savepoint()?;
         self.updating = vec![Some(info.table.id)];
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
-        let (outcome, mut new) = match self.end_row(done).await? {
+        // MariaDB's UPDATE IGNORE does not warn about a key.
+        let (outcome, mut new) = match self.end_row(done, !fires_if_skipped).await? {
             Some((outcome, _)) if outcome.has_failed_check() => return Ok(outcome),
             done if fires_if_skipped && done.as_ref().is_none_or(|it| may_be_skipped(&it.0)) => {
                 self.convert(info, &mut wanted, &used).await?;

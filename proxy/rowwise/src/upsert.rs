@@ -7,7 +7,8 @@ use crate::{
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
 };
-use shardline_model::{details::RowEvent, er};
+use shardline_model::{catalog::Table, details::RowEvent, er};
+use shardline_programs::value::{DataType, TypedValue};
 use shardline_router::{
     lexer::SqlMode,
     shared_locks::with_shared_locks,
@@ -189,6 +190,39 @@ impl<H: Host> Run<'_, H> {
         if self.ignores && is_about_value { Ok(true) } else { Err(error.into()) }
     }
 
+    /// Returns SQL that reads like `VALUES(column)`. `target` is the column that gets just this value.
+    async fn new_value(
+        &mut self,
+        table: &Table,
+        at: usize,
+        given: &Expression,
+        target: Option<usize>,
+    ) -> Result<Sql, H::Failure> {
+        // A column that only gets its own new value needs no type.
+        if target == Some(at) {
+            return Ok(given.sql.clone());
+        }
+        let column = &table.columns[at];
+        match (&given.value, target) {
+            (Some(value), Some(target)) => {
+                let typed =
+                    TypedValue::of_column(value.clone(), column, self.settings.mode.is_mariadb());
+                let storage = DataType::of(&table.columns[target].column_type).storage();
+                if let Some(converted) = typed.converted(storage) {
+                    return Ok(converted.sql().into_bytes());
+                }
+            }
+            (Some(text @ Value::Text(_)), None) if self.host.is_document(table, column).await? => {
+                return Ok(TypedValue::from(text.clone())
+                    .into_document()
+                    .json_argument()
+                    .into_bytes());
+            }
+            _ => {}
+        }
+        Ok(self.as_stored(given, column, true).await)
+    }
+
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.
     pub(crate) async fn update_duplicate(
         &mut self,
@@ -219,11 +253,9 @@ impl<H: Host> Run<'_, H> {
                 values.insert(at, given(at).sql);
                 Sql::new()
             });
-            // A column that only gets its own new value needs no type.
-            if !(rest.trim_ascii().is_empty() && values.contains_key(target)) {
-                for (at, sql) in &mut values {
-                    *sql = self.as_stored(&given(*at), &info.table.columns[*at], true).await;
-                }
+            for (at, sql) in &mut values {
+                let target = rest.trim_ascii().is_empty().then_some(*target);
+                *sql = self.new_value(&info.table, *at, &given(*at), target).await?;
             }
             let sql = with_new_row(sql, names, mode, |at| values[&at].clone());
             assignments

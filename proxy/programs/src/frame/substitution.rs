@@ -5,7 +5,7 @@ use crate::value::{DataType, Storage, TypedValue, null_like};
 use shardline_model::catalog::{Catalog, Column};
 use shardline_router::{
     lexer::push_space,
-    procedure::{Part, SqlTemplate, ValueForm},
+    procedure::{Part, SqlTemplate, ValueForm, VariableType},
 };
 use std::borrow::Cow;
 
@@ -20,7 +20,55 @@ pub(super) struct Occurrence<'f> {
     is_null: bool,
 }
 
+/// The invalid values that a statement assigns from variables to columns of their own types.
+#[derive(Default)]
+pub(crate) struct InvalidCopies {
+    /// The columns that get the error value of an `ENUM`.
+    pub(crate) enums: Vec<String>,
+    /// Whether one gets a date such as February 31.
+    pub(crate) has_date: bool,
+}
+
+impl InvalidCopies {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.enums.is_empty() && !self.has_date
+    }
+}
+
 impl Frame {
+    pub(crate) fn invalid_copies(&self, text: &SqlTemplate, catalog: &Catalog) -> InvalidCopies {
+        let variables = text.parts.iter().filter_map(|part| match part {
+            Part::Value(variable, _) => Some(*variable),
+            Part::Sql(_) => None,
+        });
+        let mut copies = InvalidCopies::default();
+        for (variable, destination) in variables.zip(&text.destinations) {
+            let value = &self.values[variable];
+            let Some(destination) =
+                destination.as_ref().filter(|_| value.is_error_value() || value.is_invalid_date())
+            else {
+                continue;
+            };
+            let Some(column) = destination.column(catalog, self.strings.database.as_deref()) else {
+                continue;
+            };
+            let VariableType::Declared { text, .. } = &self.procedure.variables[variable].kind
+            else {
+                continue;
+            };
+            if !text
+                .split(" CHARACTER SET ")
+                .next()
+                .is_some_and(|it| it.eq_ignore_ascii_case(&column.column_type))
+            {
+                continue;
+            }
+            copies.has_date |= value.is_invalid_date() && self.strings.is_mariadb;
+            copies.enums.extend(value.is_error_value().then(|| column.name.clone()));
+        }
+        copies
+    }
+
     /// Returns `text` as SQL, with the variables' current values substituted.
     pub fn written(&self, text: &SqlTemplate, catalog: &Catalog) -> Vec<u8> {
         self.substitute(text, catalog, std::iter::empty(), false)

@@ -4,8 +4,8 @@ use super::Interpreter;
 use crate::{
     Host, StepError,
     cache::{CreationAttempt, DefinitionRow, KNOWN_MAX},
-    frame::{Conversion, StringSettings},
-    value::ResultFormat,
+    frame::{Conversion, Frame, StringSettings},
+    value::{ResultFormat, TypedValue},
 };
 use bytes::Bytes;
 use shardline_backend::state::{Names, SqlLiteral};
@@ -16,7 +16,7 @@ use shardline_router::{
     definer::Clauses,
     lexer::SqlMode,
     plan::{Routine, TableName},
-    procedure::{Procedure, with_declared_types},
+    procedure::{Procedure, Target, with_declared_types},
     stored_text::with_exact_strings,
     trigger::BodyTraits,
 };
@@ -92,6 +92,7 @@ pub(super) struct CallerContext {
     mode: SqlMode,
     database: Option<String>,
     text_collation: String,
+    program_mode: String,
     definer: Option<String>,
 }
 
@@ -247,6 +248,10 @@ impl<H: Host> Interpreter<'_, H> {
             definer: self.host.set_definer(definer),
             mode: self.mode(),
             database: self.state().database().map(str::to_owned),
+            program_mode: std::mem::replace(
+                &mut self.host.programs_mut().sql_mode,
+                definition.sql_mode.clone(),
+            ),
             text_collation: std::mem::replace(
                 &mut self.host.programs_mut().text_collation,
                 definition.database_collation.clone(),
@@ -257,6 +262,23 @@ impl<H: Host> Interpreter<'_, H> {
         self.state_mut().set_names(inside);
         self.state_mut().set_database(Some(&name.database));
         Ok(before)
+    }
+
+    /// Assigns a program's parameters. The caller's SQL mode decides about values that do not fit.
+    pub(super) async fn put_arguments(
+        &mut self,
+        frame: &mut Frame,
+        given: Vec<(Target, TypedValue)>,
+        caller: &CallerContext,
+    ) -> Result<(), StepError> {
+        if given.is_empty() {
+            return Ok(());
+        }
+        let own = self.state().variable("sql_mode").cloned();
+        self.state_mut().restore_variable("sql_mode", caller.sql_mode.clone());
+        let done = self.put(frame, given).await;
+        self.state_mut().restore_variable("sql_mode", own);
+        done
     }
 
     /// Returns the settings of the program whose context the session is in.
@@ -276,6 +298,7 @@ impl<H: Host> Interpreter<'_, H> {
         *self.host.variables_mut().mode_mut() = before.mode;
         self.host.set_definer(before.definer);
         self.host.programs_mut().text_collation = before.text_collation;
+        self.host.programs_mut().sql_mode = before.program_mode;
         self.state_mut().restore_variable("sql_mode", before.sql_mode);
     }
 }

@@ -257,7 +257,7 @@ impl<H: Host> Interpreter<'_, H> {
         let is_query = |part: &Part| matches!(part, Part::Sql(sql) if sql.windows(6).any(|it| it.eq_ignore_ascii_case(b"SELECT")));
         let needs_scope = !self.host.status().is_transactional
             && inputs.iter().filter(|(_, _, value)| value.parts.iter().any(is_query)).count() > 1;
-        let scope = needs_scope.then(|| self.host.begin_snapshot()).transpose()?;
+        let scope = needs_scope.then(|| self.host.begin_scope(true)).transpose()?;
         let values = async {
             let mut values = Vec::new();
             for (number, kind, value) in inputs {
@@ -267,7 +267,7 @@ impl<H: Host> Interpreter<'_, H> {
         };
         let values = values.await;
         let Some(scope) = scope else { return values };
-        let ended = Box::pin(self.host.end_snapshot(scope, values.map_err(Failure::from))).await;
+        let ended = Box::pin(self.host.end_scope(scope, values.map_err(Failure::from))).await;
         ended.map_err(|failure| self.raise(failure))
     }
 

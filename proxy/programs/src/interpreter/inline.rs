@@ -11,7 +11,11 @@ use shardline_backend::state::SqlLiteral;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{
-    catalog::Table, definer::Definer, details::Trigger, event::Event, sql::quote_identifier,
+    catalog::{Column, Table},
+    definer::Definer,
+    details::Trigger,
+    event::Event,
+    sql::quote_identifier,
 };
 use shardline_results::answer::Protocol;
 use shardline_router::{
@@ -121,7 +125,11 @@ impl<H: Host> Interpreter<'_, H> {
     ) -> Result<Frame, StepError> {
         let mut frame = Frame::new(definition.procedure.clone());
         frame.row_columns = program.variables.len();
-        frame.documents = self.json_variables(table, program).await?;
+        for (at, variable) in program.variables.iter().enumerate() {
+            if self.is_document(table, &table.columns[variable.column]).await? {
+                frame.documents.push(at);
+            }
+        }
         // The statement's SQL mode converts the values, not the trigger's.
         for (at, Argument { value, is_stored, ignores_errors }) in arguments.into_iter().enumerate()
         {
@@ -155,16 +163,10 @@ impl<H: Host> Interpreter<'_, H> {
         run
     }
 
-    /// Returns a trigger's variables that are `JSON` columns of MariaDB. The catalog has them as
-    /// `LONGTEXT`.
-    async fn json_variables(
-        &mut self,
-        table: &Table,
-        program: &TriggerProgram,
-    ) -> Result<Vec<usize>, StepError> {
-        let columns = || program.variables.iter().map(|it| &table.columns[it.column]);
-        if !self.mode().is_mariadb() || columns().all(|it| it.type_name() != "longtext") {
-            return Ok(Vec::new());
+    /// Whether a column is a `JSON` column of MariaDB. The catalog has those as `LONGTEXT`.
+    pub async fn is_document(&mut self, table: &Table, column: &Column) -> Result<bool, StepError> {
+        if !self.mode().is_mariadb() || column.type_name() != "longtext" {
+            return Ok(false);
         }
 
         let version = SchemaVersion::of(&self.host.catalog());
@@ -187,14 +189,9 @@ impl<H: Host> Interpreter<'_, H> {
             checks = Some(clauses);
         }
 
-        let checks = checks.unwrap_or_default();
-        let is_json =
-            |name: &str| checks.contains(&format!("json_valid({})", quote_identifier(name)));
-        Ok(columns()
-            .enumerate()
-            .filter(|(_, column)| is_json(&column.name))
-            .map(|(at, _)| at)
-            .collect())
+        Ok(checks
+            .unwrap_or_default()
+            .contains(&format!("json_valid({})", quote_identifier(&column.name))))
     }
 
     /// Runs an event, in a session of its definer.
@@ -231,7 +228,7 @@ impl<H: Host> Interpreter<'_, H> {
         frame.strings = self.string_settings();
         self.prepare_conversions(&frame.conversions).await;
         let run = async {
-            self.put(frame, given).await?;
+            self.put_arguments(frame, given, &before).await?;
             self.run_program(frame, Protocol::Text).await.map_err(|failure| self.raise(failure))
         };
         let run = run.await;

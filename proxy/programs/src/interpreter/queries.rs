@@ -5,7 +5,7 @@ use crate::{
     Host, StepError,
     frame::Frame,
     pushdown::Outputs,
-    value::{ResultFormat, TypedValue, Value, kept_by_cursor},
+    value::{ResultFormat, TypedValue, Value, kept_by_cursor, origin},
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
@@ -63,6 +63,30 @@ impl<H: Host> Interpreter<'_, H> {
         values
             .map(|(column, value)| TypedValue::of_result(column, value.as_deref(), Some(&catalog)))
             .collect()
+    }
+
+    /// Returns the values of a result. Those of a table's columns have their collation, and are documents
+    /// if the columns are.
+    pub async fn described_rows(
+        &mut self,
+        result: &TextResult,
+    ) -> Result<Vec<Vec<TypedValue>>, StepError> {
+        let mut rows =
+            Vec::from_iter(result.rows.iter().map(|it| self.typed_row(&result.columns, it)));
+        let catalog = self.host.catalog();
+        for (at, column) in result.columns.iter().enumerate() {
+            let Some((table, column)) = origin(column, &catalog) else { continue };
+            let is_document = self.is_document(table, column).await?;
+            for value in rows.iter_mut().map(|row| &mut row[at]).filter(|it| it.is_text()) {
+                let text = std::mem::replace(value, Value::Null.into());
+                *value = if is_document {
+                    text.into_document()
+                } else {
+                    text.collated(column.collation.as_deref())
+                };
+            }
+        }
+        Ok(rows)
     }
 
     /// Runs a scalar query whose value may be stored.

@@ -7,6 +7,18 @@ use super::{
 use shardline_model::catalog::Column;
 
 impl TypedValue {
+    /// Whether it is what an `ENUM` stores for an invalid value.
+    pub(crate) fn is_error_value(&self) -> bool {
+        self.kind == Kind::ErrorValue
+    }
+
+    /// Whether it is a date that is in no calendar.
+    pub(crate) fn is_invalid_date(&self) -> bool {
+        let is_date = matches!(self.kind, Kind::Temporal("DATE" | "TIMESTAMP"));
+        is_date
+            && matches!(&self.literal, Value::Text(it) if !super::typed::has_valid_date(&format!("'{it}")))
+    }
+
     /// Returns SQL for a comparison with these columns, or with something unknown if there are none.
     /// `None` if its literal will do, from which a route can be derived.
     pub(crate) fn compared_with(&self, columns: &[&Column]) -> Option<String> {

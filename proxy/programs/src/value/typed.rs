@@ -232,6 +232,16 @@ impl TypedValue {
         Self { literal, kind, collation, json_type, unix_time }
     }
 
+    /// Returns the value that a column has with a literal that it stores unchanged.
+    pub fn of_column(literal: Value, column: &Column, is_mariadb: bool) -> Self {
+        let (text, plain) = (column.column_type.clone(), NativeValues::None);
+        Self::of_variable(
+            literal,
+            &VariableType::Declared { text, plain, charset: Charset::None },
+            is_mariadb,
+        )
+    }
+
     /// Gives a string a collation.
     #[must_use]
     pub fn collated(self, collation: Option<&str>) -> Self {
@@ -529,7 +539,10 @@ pub(super) fn has_valid_date(quoted: &str) -> bool {
 }
 
 /// Returns the column of a table or view that a result column shows.
-fn origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<(&'c Table, &'c Column)> {
+pub(crate) fn origin<'c>(
+    column: &ColumnDefinition,
+    catalog: &'c Catalog,
+) -> Option<(&'c Table, &'c Column)> {
     let name = |bytes| str::from_utf8(bytes).ok();
     let table = catalog.table(name(&column.schema)?, name(&column.org_table)?)?;
     Some((table, table.column(name(&column.org_name)?)?))

@@ -203,8 +203,10 @@ impl Session {
         let traits = template.traits();
         let writes = traits.writes || traits.locks;
         let locked = template.locked_tables();
-        // A locking read needs a WRITE lock on every table; a write, on its targets.
-        let written = if traits.writes { template.locked_written_tables() } else { locked };
+        // A locking read needs a WRITE lock on every table; a write, on its targets. The steps of a
+        // write lock parent rows, for which a READ lock is enough.
+        let read = if self.open_scopes > 0 { &[] } else { locked };
+        let written = if traits.writes { template.locked_written_tables() } else { read };
         let waits = self.locks_in_the_way(locked, writes.then_some(written), catalog);
         let waits = waits.map_err(PlanObstacle::Refused)?;
         if waits.is_empty() { Ok(()) } else { Err(PlanObstacle::Locked(waits)) }

@@ -137,3 +137,77 @@ DROP TRIGGER renamed;
 #! error 1099
 CREATE TRIGGER naming BEFORE INSERT ON named FOR EACH ROW SET NEW.n = 1;
 UNLOCK TABLES;
+
+-- A trigger copies an invalid value to a column of the same type, even in strict mode.
+CREATE TABLE odd (id INT PRIMARY KEY, kind ENUM('a', 'b'), day DATE, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE odd_log (id INT PRIMARY KEY, kind ENUM('a', 'b'), day DATE, n TINYINT) /*!999999 SHARD BY HASH (n) */;
+SET sql_mode = 'ALLOW_INVALID_DATES';
+INSERT INTO odd VALUES (1, 'x', '2021-01-31', 1), (2, 'a', '2021-02-31', 2), (3, 'x', '2021-02-30', 3), (4, 'x', NULL, 300);
+SET sql_mode = 'STRICT_ALL_TABLES';
+CREATE TRIGGER odd_gone AFTER DELETE ON odd FOR EACH ROW INSERT INTO odd_log VALUES (OLD.id, OLD.kind, OLD.day, OLD.n);
+DELETE FROM odd WHERE id = 1;
+#! mariadb
+DELETE FROM odd WHERE id < 4;
+#! error 1264
+DELETE FROM odd WHERE id = 4;
+SET sql_mode = DEFAULT;
+SELECT id, kind + 0, day FROM odd_log ORDER BY id;
+
+-- The values of an upsert's new row, and those of its source, keep their types.
+CREATE TABLE typed (id INT PRIMARY KEY, doc JSON, kind ENUM('z', '20'), name VARCHAR(5) COLLATE utf8mb4_bin, a INT, b INT DEFAULT (a + 1)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE typed_source LIKE typed;
+CREATE TRIGGER typing BEFORE UPDATE ON typed FOR EACH ROW BEGIN INSERT INTO history (note) VALUES ('typed'); SET NEW.b = NEW.b + 1; END;
+CREATE TRIGGER typed_in AFTER INSERT ON typed FOR EACH ROW INSERT INTO history (note) VALUES (CONCAT_WS('|', 'in', NEW.a, NEW.b));
+INSERT INTO typed (id, doc, a) VALUES (1, '{}', 1), (2, '{}', 2);
+INSERT INTO typed_source (id, doc, name) VALUES (2, '{"p": 1}', 'A');
+INSERT INTO typed (id, doc, kind) VALUES (1, '{"n": 1}', '20') ON DUPLICATE KEY UPDATE doc = JSON_ARRAY(VALUES(doc)), a = VALUES(kind);
+INSERT INTO typed (id) SELECT id FROM typed_source s ON DUPLICATE KEY UPDATE doc = JSON_ARRAY(s.doc), a = (s.name = 'a');
+INSERT INTO typed_source (id, kind) VALUES (1, '20');
+INSERT INTO typed (id) SELECT id FROM typed_source s WHERE id = 1 ON DUPLICATE KEY UPDATE a = typed.a * 10 + s.kind;
+#! mariadb
+INSERT INTO typed (id, a, b) VALUES (3, id + 1, a * 2), (4, b, DEFAULT);
+#! mariadb
+SET sql_mode = 'SIMULTANEOUS_ASSIGNMENT';
+UPDATE typed SET a = b, b = a;
+SET sql_mode = DEFAULT;
+SELECT id, doc, a, b FROM typed ORDER BY id;
+
+-- A cascade leaves the unchanged part of a key as the child has it.
+CREATE TABLE pair (name VARCHAR(5) COLLATE utf8mb4_general_ci, n INT, PRIMARY KEY (name, n)) /*!999999 SHARD BY HASH (n) */;
+CREATE TABLE pair_use (id INT PRIMARY KEY, name VARCHAR(5) COLLATE utf8mb4_general_ci, n INT, FOREIGN KEY (name, n) REFERENCES pair (name, n) ON UPDATE CASCADE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO pair VALUES ('a', 1);
+INSERT INTO pair_use VALUES (1, 'A', 1);
+UPDATE pair SET n = 2;
+SELECT * FROM pair_use;
+
+-- A handler that continues after an error in the operand of a CASE skips all of it.
+CREATE PROCEDURE choose() BEGIN DECLARE CONTINUE HANDLER FOR 1242 BEGIN END; CASE (SELECT id FROM typed) WHEN 1 THEN SELECT 'one'; ELSE SELECT 'else'; END CASE; SELECT 'after'; END;
+CALL choose();
+
+-- The caller's SQL mode converts the arguments of a CALL.
+SET sql_mode = '';
+CREATE PROCEDURE lenient_take(s VARCHAR(2)) BEGIN DO (SELECT COUNT(*) FROM typed); SELECT s; END;
+SET sql_mode = DEFAULT;
+CREATE PROCEDURE strict_take(s VARCHAR(2)) BEGIN DO (SELECT COUNT(*) FROM typed); SELECT s; END;
+#! mariadb error 1406
+CALL lenient_take('abc');
+SET sql_mode = '';
+#! mariadb
+CALL strict_take('abc');
+SET sql_mode = DEFAULT;
+
+-- A READ lock on the parent is enough for the check of a foreign key.
+LOCK TABLES pair_use WRITE, pair READ;
+INSERT INTO pair_use VALUES (2, 'a', 2);
+UNLOCK TABLES;
+
+-- MariaDB's UPDATE IGNORE skips a row without a parent in silence.
+UPDATE IGNORE pair_use SET n = 9;
+#! mariadb
+SELECT @@warning_count;
+
+-- An anonymous block resolves TYPE OF too.
+CREATE TABLE priced (id INT PRIMARY KEY, price DECIMAL(7,2), total DECIMAL(12,6)) /*!999999 SHARD BY HASH (id) */;
+#! mariadb
+BEGIN NOT ATOMIC DECLARE x TYPE OF priced.price; SET x = 10 / 3; INSERT INTO priced VALUES (1, 0, x * 3); END;
+SELECT * FROM priced;

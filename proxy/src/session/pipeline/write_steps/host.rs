@@ -13,7 +13,7 @@ use crate::{
         pipeline::{planned::PlannedStatement, unlocked_reads::shards_of},
     },
 };
-use shardline_backend::{TextResult, state::SqlLiteral};
+use shardline_backend::state::SqlLiteral;
 use shardline_codec::definition::ExactColumn;
 use shardline_ddl::shard::exact_definition;
 use shardline_error::{SqlError, failure::Failure};
@@ -80,16 +80,15 @@ impl<'s> SessionHost<'s> {
         format: ResultFormat,
     ) -> Result<Vec<Vec<TypedValue>>, StepError> {
         let result = self.session.interpreter().read_typed(sql, format, query_context()).await?;
-        Ok(self.typed_rows(&result))
+        let interpreter = self.session.interpreter();
+        let rows =
+            result.rows.iter().map(|row| interpreter.typed_row(&result.columns, row)).collect();
+        Ok(self.for_mode(rows))
     }
 
-    fn typed_rows(&mut self, result: &TextResult) -> Vec<Vec<TypedValue>> {
+    fn for_mode(&self, rows: Vec<Vec<TypedValue>>) -> Vec<Vec<TypedValue>> {
         let mode = self.session.exec.mode();
-        let rows = result
-            .rows
-            .iter()
-            .map(|row| self.session.interpreter().typed_row(&result.columns, row));
-        rows.map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
+        rows.into_iter().map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
     }
 }
 
@@ -120,7 +119,8 @@ impl Host for SessionHost<'_> {
 
     async fn next_rows(&mut self, rows: &mut Pages) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
         let page = Box::pin(self.session.interpreter().next_page(rows)).await?;
-        Ok(self.typed_rows(&page))
+        let rows = Box::pin(self.session.interpreter().described_rows(&page)).await?;
+        Ok(self.for_mode(rows))
     }
 
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
@@ -246,6 +246,10 @@ impl Host for SessionHost<'_> {
 
     async fn conversion(&mut self, column: &Column, ignores_errors: bool) -> String {
         self.session.interpreter().column_conversion(column, ignores_errors).await
+    }
+
+    async fn is_document(&mut self, table: &Table, column: &Column) -> Result<bool, StepError> {
+        Box::pin(self.session.interpreter().is_document(table, column)).await
     }
 
     async fn convert(

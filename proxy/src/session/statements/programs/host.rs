@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 impl Host for Session {
     type Context = StatementContext;
-    type Snapshot = StatementScope;
+    type Scope = StatementScope;
 
     fn variables(&self) -> &Variables {
         &self.exec.variables
@@ -151,11 +151,15 @@ impl Host for Session {
         self.run_pushed(pushed).await.map(Some)
     }
 
-    fn begin_snapshot(&mut self) -> Result<StatementScope, SqlError> {
-        self.begin_scope().inspect(|_| self.exec.transaction.keep_snapshots())
+    fn begin_scope(&mut self, has_snapshot: bool) -> Result<StatementScope, SqlError> {
+        let scope = self.begin_scope()?;
+        if has_snapshot {
+            self.exec.transaction.keep_snapshots();
+        }
+        Ok(scope)
     }
 
-    async fn end_snapshot<T>(
+    async fn end_scope<T>(
         &mut self,
         scope: StatementScope,
         done: Result<T, Failure>,
