@@ -137,20 +137,24 @@ async fn merge_keeps_rows_that_the_table_would_reject() -> Result<()> {
     ensure!(sql::error_of(&mut client, "COMMIT").await? == 1213);
     sql::run(&mut anchor, &[ALLOW_DECISIONS]).await?;
     let xid = wait::until("the branch is stuck", HANG, async || {
-        let row = sql::rows(&mut cluster.connect().await?, "SHOW TRANSACTIONS").await?.concat();
-        ensure!(row.concat().contains("stuck"), "{row:?}");
-        Ok(row[0].clone())
+        let rows = sql::rows(&mut cluster.connect().await?, "SHOW TRANSACTIONS").await?;
+        let stuck = rows.iter().find(|row| row.concat().contains("stuck"));
+        stuck.map(|row| row[0].clone()).ok_or_else(|| anyhow::anyhow!("{rows:?}"))
     })
     .await?;
 
     let merge = format!("CALL shardline.txn_resolve('{xid}', 'merge')");
     let mut shard = cluster.connect_shard("s2").await?;
-    let mut refusal = async || format!("{:?}", sql::run(&mut client, &[&merge]).await);
+    let mut expect_refusal = async |cause: &str| {
+        let done = format!("{:?}", sql::run(&mut client, &[&merge]).await);
+        ensure!(done.contains(cause), "{done}");
+        Ok(())
+    };
     if !is_mysql() {
-        ensure!(refusal().await.contains("virtual column"));
+        expect_refusal("virtual column").await?;
         sql::run(&mut shard, &["ALTER TABLE d.t MODIFY g BIGINT AS (id)"]).await?;
     }
-    ensure!(refusal().await.contains("FTS_DOC_ID"));
+    expect_refusal("FTS_DOC_ID").await?;
     sql::run(&mut shard, &["ALTER TABLE d.t DROP KEY body"]).await?;
     let read = async || {
         // This is faster than the next retry, and fails if that has come first.
