@@ -21,10 +21,10 @@ use shardline_router::{
 use shardline_wire::session_track::SessionChange;
 
 /// The modifier that makes FOUND_ROWS() ignore LIMIT.
-const COUNTS_FOUND_ROWS: &[u8] = b"SQL_CALC_FOUND_ROWS";
+const COUNTS_FOUND_ROWS: &str = "SQL_CALC_FOUND_ROWS";
 
 /// In shard SQL this call always has an argument; the planner inlines the form without one.
-const SETS_INSERT_ID: &[u8] = b"LAST_INSERT_ID(";
+const SETS_INSERT_ID: &str = "LAST_INSERT_ID";
 
 async fn number(
     connection: &mut BackendConnection,
@@ -37,8 +37,16 @@ async fn number(
 
 /// Whether the shard SQL may call LAST_INSERT_ID(expr).
 pub(crate) fn sets_insert_id(sql: &[u8]) -> bool {
-    let name = &SETS_INSERT_ID[..SETS_INSERT_ID.len() - 1];
-    contains_ignoring_case(sql, name)
+    contains_ignoring_case(sql, SETS_INSERT_ID)
+}
+
+/// Whether a statement has a keyword or a call, and not just a string or an alias with its text.
+fn has_word(sql: &[u8], mode: SqlMode, word: &str, is_call: bool) -> bool {
+    contains_ignoring_case(sql, word)
+        && Lexer::tokenize(sql, mode).is_ok_and(|tokens| {
+            let opens = |at: usize| tokens.kind(at + 1) == Some(TokenKind::LeftParen);
+            (0..tokens.len()).any(|at| tokens.is_keyword(at, word) && (!is_call || opens(at)))
+        })
 }
 
 /// Returns LAST_INSERT_ID() of a connection.
@@ -66,19 +74,19 @@ impl Executor {
         connection: &mut BackendConnection,
         sql: &[u8],
     ) -> Result<(), BackendError> {
-        let has = |word: &[u8]| contains_ignoring_case(sql, word);
+        let mode = self.mode();
         // With no rows, LAST_INSERT_ID(expr) was not called. DO reports it in its OK packet.
         let has_rows = self.values().found_rows > 0;
-        if has(COUNTS_FOUND_ROWS) {
+        if has_word(sql, mode, COUNTS_FOUND_ROWS, false) {
             self.read_found_rows(connection).await?;
         }
-        if has(INSERT_ID_VARIABLE.as_bytes()) {
+        if contains_ignoring_case(sql, INSERT_ID_VARIABLE) {
             let taken = format!("SELECT {INSERT_ID_VARIABLE}|0 LIMIT 1");
             if let Some(id) = number(connection, taken.as_bytes()).await? {
                 self.values_mut().last_insert_id = id;
                 connection.query_ok(format!("SET {INSERT_ID_VARIABLE} = NULL").as_bytes()).await?;
             }
-        } else if has(SETS_INSERT_ID)
+        } else if has_word(sql, mode, SETS_INSERT_ID, true)
             && has_rows
             && let Some(id) = read_insert_id(connection).await?
         {

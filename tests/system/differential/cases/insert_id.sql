@@ -32,3 +32,24 @@ SELECT * FROM li_user ORDER BY id;
 SELECT * FROM li_counter;
 SELECT * FROM li_row ORDER BY id;
 DROP TABLE li_user, li_counter, li_row;
+
+-- Copying the id, or a string that looks like a call, leaves it as it is.
+CREATE TABLE copied_id (id INT AUTO_INCREMENT PRIMARY KEY, n INT) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO copied_id (n) VALUES (1);
+INSERT INTO copied_id (n) VALUES (2);
+SET @v = LAST_INSERT_ID();
+DELETE FROM copied_id WHERE id = LAST_INSERT_ID();
+SELECT n FROM copied_id;
+INSERT INTO copied_id (n) VALUES (2);
+SELECT LAST_INSERT_ID() INTO @v;
+DELETE FROM copied_id WHERE id = LAST_INSERT_ID();
+SELECT n FROM copied_id;
+INSERT INTO copied_id (n) VALUES (2);
+SET @v = CONCAT('last_insert_id(1)', (SELECT MAX(n) FROM copied_id));
+DELETE FROM copied_id WHERE id = LAST_INSERT_ID();
+SELECT n FROM copied_id;
+INSERT INTO copied_id (n) VALUES (2);
+SET @v = (SELECT n FROM copied_id WHERE id = LAST_INSERT_ID());
+DELETE FROM copied_id WHERE id = LAST_INSERT_ID();
+SELECT n FROM copied_id;
+DROP TABLE copied_id;
