@@ -115,6 +115,29 @@ mod slow {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn only_an_event_that_is_dropped_commits_its_open_transaction() -> Result<()> {
+        let cluster =
+            Cluster::start(ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() })
+                .await?;
+        // The second INSERT waits for the first one's lock, and succeeds only after its rollback.
+        let setup = [
+            "CREATE DATABASE d",
+            "CREATE TABLE d.r (id INT PRIMARY KEY, name VARCHAR(9))",
+            "CREATE TABLE d.started (id INT) ENGINE = MyISAM",
+            "CREATE EVENT d.kept ON SCHEDULE AT NOW() + INTERVAL 2 SECOND ON COMPLETION PRESERVE DO \
+             BEGIN START TRANSACTION; INSERT INTO d.r VALUES (1, 'kept'); INSERT INTO d.started VALUES (1); END",
+        ];
+        let mut client = cluster.connect(0).await?;
+        sql::run(&mut client, &setup).await?;
+        until(&cluster, 0, "SELECT COUNT(*) FROM d.started").await?;
+
+        let dropped = "CREATE EVENT d.dropped ON SCHEDULE AT NOW() + INTERVAL 2 SECOND DO \
+             BEGIN START TRANSACTION; INSERT INTO d.r VALUES (1, 'dropped'); END";
+        sql::run(&mut client, &[dropped]).await?;
+        until(&cluster, 0, "SELECT COUNT(*) FROM d.r WHERE name = 'dropped'").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn an_event_keeps_the_collation_that_its_database_had() -> Result<()> {
         let cluster =
             Cluster::start(ClusterConfig { shards: 1, meta: 1, proxies: 1, ..Default::default() })

@@ -55,7 +55,12 @@ pub(super) async fn run(
             }
             session.become_account(&event.definer);
             session.exec.values_mut().user = format!("{}@localhost", session.user);
-            session.interpreter().run_event(&event).await?;
+            let done = session.interpreter().run_event(&event).await;
+            // A server drops an expired event in the event's own session, which commits.
+            if event.next_unix_s.is_none() && !event.is_preserved {
+                session.exec.commit_implicitly().await?;
+            }
+            done?;
         }
         Answer::Done => {}
     }
