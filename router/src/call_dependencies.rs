@@ -393,11 +393,9 @@ pub fn is_plain_value(
     })
 }
 
-/// Whether a stored function, or one that it calls, has side effects.
-pub(crate) fn has_side_effects(name: &Name, catalog: &Catalog) -> bool {
-    let call =
-        FunctionDependencies { calls: [name.clone()].into(), ..FunctionDependencies::default() };
-    collect_transitive(call, catalog).uses.has_side_effects()
+/// Returns the transitive dependencies of a stored function.
+pub(crate) fn of_function(name: Name, catalog: &Catalog) -> CallDependencies {
+    collect_transitive(FunctionDependencies { calls: [name].into(), ..Default::default() }, catalog)
 }
 
 #[cfg(test)]

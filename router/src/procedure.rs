@@ -37,10 +37,23 @@ pub struct Procedure {
     pub variables: Vec<Variable>,
     /// The queries of its cursors.
     pub cursors: Vec<SqlTemplate>,
+    /// The variables that have the type of a cursor's column.
+    pub record_fields: Vec<RecordField>,
     /// The instructions. Execution ends after the last one.
     pub code: Vec<Instruction>,
     /// The body's text; `None` if it cannot be taken out of its definition.
     pub body: Option<Body>,
+}
+
+/// A field of a FOR loop's record, or of a variable with `ROW TYPE OF cursor`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordField {
+    /// Its variable.
+    pub variable: usize,
+    /// The cursor.
+    pub cursor: usize,
+    /// The name of the cursor's column.
+    pub column: String,
 }
 
 /// The source text of a procedure's body, which a server can run as an anonymous block.

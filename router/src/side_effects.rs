@@ -113,5 +113,11 @@ pub fn refusal() -> Refusal {
 /// Whether a stored function, or one that it calls, writes or uses session state.
 pub fn has_any(function: &TableName, catalog: &Catalog) -> bool {
     let name = (function.database.clone(), function.table.clone());
-    call_dependencies::has_side_effects(&name, catalog)
+    call_dependencies::of_function(name, catalog).uses.has_side_effects()
+}
+
+/// Whether a stored function, or one that it calls, reads tables.
+pub fn reads_tables(function: &TableName, catalog: &Catalog) -> bool {
+    let name = (function.database.clone(), function.table.clone());
+    !call_dependencies::of_function(name, catalog).uses.tables.is_empty()
 }

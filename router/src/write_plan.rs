@@ -7,6 +7,7 @@
 mod analysis;
 pub mod appends;
 pub mod batching;
+mod changed_state;
 pub mod effects;
 mod explain;
 pub mod generated_values;
@@ -21,6 +22,7 @@ use crate::{
 };
 use analysis::Analysis;
 use batching::Ordering;
+pub use changed_state::ChangedState;
 pub use reach::Reach;
 use shardline_model::{
     catalog::{Catalog, Table},
@@ -38,6 +40,8 @@ pub struct WritePlan {
     pub ordering: Option<Ordering>,
     /// The tables that its steps may use, also through the triggers and foreign keys of other tables.
     pub tables: BTreeMap<TableId, TableUse>,
+    /// What each row changes, if the write's own expressions may use that.
+    pub changed_state: Option<ChangedState>,
 }
 
 /// A table that a write may use.
@@ -132,11 +136,17 @@ impl WritePlan {
                 }
             }
         }
-        Some(Self {
+        let mut plan = Self {
             ordering: batching::ordering(&statement, &changes, catalog, view.sql_mode),
             tables: used_tables(&changes, catalog, view.sql_mode),
             changes,
-        })
+            changed_state: None,
+        };
+        plan.changed_state = ChangedState::of(&plan, sql, view, catalog);
+        if plan.changed_state.is_some() {
+            plan.ordering.get_or_insert(Ordering::StoredFunction);
+        }
+        Some(plan)
     }
 
     /// The change whose rows may pass its steps in batches.

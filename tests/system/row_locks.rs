@@ -326,6 +326,9 @@ async fn subqueries_of_expressions_lock_as_on_one_server() -> Result<()> {
         &format!(
             "CREATE FUNCTION f() RETURNS INT READS SQL DATA BEGIN SET @n = {state}; RETURN 1; END"
         ),
+        &format!("CREATE FUNCTION reader() RETURNS INT READS SQL DATA RETURN {state}"),
+        "CREATE TABLE shown (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
+        "CREATE TRIGGER shows BEFORE INSERT ON shown FOR EACH ROW SET @n = NEW.n",
     ];
     sql::run(&mut client, &setup).await?;
     for (statement, locks) in [
@@ -336,7 +339,11 @@ async fn subqueries_of_expressions_lock_as_on_one_server() -> Result<()> {
         ("INSERT INTO log VALUES (5)", true),
         ("INSERT INTO copy SELECT id FROM jobs WHERE id = 1 UNION ALL SELECT 0", true),
         ("SET @m = f()", true),
+        ("SET @m = reader()", true),
+        ("INSERT INTO shown VALUES (1, reader())", true),
+        (&format!("INSERT INTO shown VALUES (1, {state})"), true),
         ("SELECT f()", false),
+        ("SELECT reader()", false),
         ("CALL selects()", false),
     ] {
         sql::run(&mut client, &["BEGIN", statement]).await?;

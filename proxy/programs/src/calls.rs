@@ -127,7 +127,23 @@ pub fn row_query(sql: &[u8], mode: SqlMode, items: &[RowItem], nulls: &[Vec<Stri
 
 /// Whether a statement calls a function with side effects.
 pub fn has_calls(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Catalog) -> bool {
-    Lexer::tokenize(sql, mode).is_ok_and(|it| !find_calls(&it, database, catalog).is_empty())
+    let is_wanted = |name: &TableName| side_effects::has_any(name, catalog);
+    Lexer::tokenize(sql, mode).is_ok_and(|it| !find_calls(&it, database, is_wanted).is_empty())
+}
+
+/// Plans the calls of functions that read tables, in a query that has no side effects and no FROM clause.
+pub(crate) fn reading_calls(
+    sql: &[u8],
+    mode: SqlMode,
+    database: Option<&str>,
+    catalog: &Catalog,
+) -> Option<Program> {
+    let tokens = catalog.has_functions().then(|| Lexer::tokenize(sql, mode))?.ok()?;
+    let calls = find_calls(&tokens, database, |name| side_effects::reads_tables(name, catalog));
+    match plan(&tokens, &calls, catalog)? {
+        Evaluation::Once(program) if !has_calls(sql, mode, database, catalog) => Some(program),
+        Evaluation::Once(_) | Evaluation::PerRow(_) | Evaluation::InWrite => None,
+    }
 }
 
 /// Returns `None` if the statement has no such calls, or if their number depends on the server's
@@ -139,7 +155,7 @@ pub fn evaluation(
     catalog: &Catalog,
 ) -> Option<Evaluation> {
     let tokens = Lexer::tokenize(sql, mode).ok()?;
-    let calls = find_calls(&tokens, database, catalog);
+    let calls = find_calls(&tokens, database, |name| side_effects::has_any(name, catalog));
     plan(&tokens, &calls, catalog)
 }
 
@@ -200,7 +216,11 @@ fn plan(tokens: &Tokens<'_>, calls: &Calls, catalog: &Catalog) -> Option<Evaluat
     Some(Evaluation::PerRow(items))
 }
 
-fn find_calls(tokens: &Tokens<'_>, database: Option<&str>, catalog: &Catalog) -> Calls {
+fn find_calls(
+    tokens: &Tokens<'_>,
+    database: Option<&str>,
+    is_wanted: impl Fn(&TableName) -> bool,
+) -> Calls {
     let call = |open: usize| {
         let is_qualified = open >= 3 && tokens.kind(open - 2) == Some(TokenKind::Dot);
         let first = open - if is_qualified { 3 } else { 1 };
@@ -208,8 +228,7 @@ fn find_calls(tokens: &Tokens<'_>, database: Option<&str>, catalog: &Catalog) ->
         let name =
             TableName { database: database.into(), table: tokens.identifier(open - 1)?.into() };
         let names_other = |word: &&str| tokens.is_keyword(first.wrapping_sub(1), word);
-        (!["INTO", "CALL"].iter().any(names_other) && side_effects::has_any(&name, catalog))
-            .then_some((first, name))
+        (!["INTO", "CALL"].iter().any(names_other) && is_wanted(&name)).then_some((first, name))
     };
     let opens = (1..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::LeftParen));
     opens.filter_map(call).collect()

@@ -37,6 +37,8 @@ pub trait Host {
     fn cache(&self) -> &Arc<ProgramCache>;
     /// Returns the current catalog snapshot.
     fn catalog(&self) -> Arc<Catalog>;
+    /// The same with the session's temporary tables, if `sql` may use one.
+    fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog>;
     /// Returns what it is in the middle of.
     fn status(&self) -> SessionStatus;
 
@@ -67,6 +69,8 @@ pub trait Host {
     async fn query_any_shard(&mut self, sql: &[u8]) -> Result<TextResult, Failure>;
     /// Like [`Self::query_any_shard`], but never on an import's source.
     async fn query_own_shard(&mut self, sql: &[u8]) -> Result<TextResult, Failure>;
+    /// Whether a statement calls a built-in function that has the name of a stored one.
+    async fn calls_built_in_namesake(&self, sql: &[u8]) -> Result<bool, SqlError>;
     /// Returns the columns of a query, without running it.
     async fn describe(&mut self, sql: &[u8]) -> Result<Vec<ColumnDefinition>, Failure>;
     /// Creates conversion functions on a shard, outside any open transaction.

@@ -12,6 +12,7 @@ mod queries;
 mod statement;
 mod subqueries;
 
+pub use context::Signature;
 pub use convert::{Cell, as_query, lacks_conversion};
 pub use details::Pages;
 pub use queries::calculates_found_rows;
@@ -85,7 +86,8 @@ impl<'h, H: Host> Interpreter<'h, H> {
             return Err(SqlError::not_supported(what, instead).into());
         }
         let database = self.state().database().unwrap_or_default();
-        let sql = procedure::with_declared_types(sql, self.mode(), database, &self.host.catalog());
+        let sql =
+            procedure::with_declared_types(sql, self.mode(), database, &self.host.catalog_of(sql));
         let program = procedure::read_call(&sql, self.mode());
         let mut frame = Frame::new(Arc::new(program.map_err(|it| SqlError::refused(&it))?));
         frame.strings = self.string_settings();
@@ -259,6 +261,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         for target in into {
             wanted.push(match target {
                 Target::Local(one) => {
+                    self.declare_field(frame, *one).await?;
                     self.digits_for(&frame.procedure.variables[*one].kind, &query).await
                 }
                 Target::User(_) => Digits::Printed,
@@ -299,10 +302,11 @@ impl<'h, H: Host> Interpreter<'h, H> {
         let sql =
             [b"SELECT (", frame.written(condition, &self.host.catalog()).as_slice(), b") IS TRUE"]
                 .concat();
-        let cell = with_subquery_locks(self.host, &sql, async |host, sql| {
-            Interpreter::new(host).cell(sql).await
-        })
-        .await?;
+        let cell =
+            with_subquery_locks(self.host, (&sql, H::Context::default()), async |host, sql| {
+                Interpreter::new(host).cell(sql).await
+            })
+            .await?;
         Ok(cell.value.as_deref() == Some(b"1"))
     }
 
@@ -312,6 +316,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         variable: usize,
         value: &SqlTemplate,
     ) -> Result<(), StepError> {
+        self.declare_field(frame, variable).await?;
         let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await;
         let cell = cell.inspect_err(|_| frame.fail_assignment(variable))?;
         self.put(frame, vec![(Target::Local(variable), cell)]).await

@@ -30,8 +30,6 @@ pub struct RunningPrograms {
     pub(crate) affected: u64,
     /// The default collation of string variables in the innermost procedure.
     pub(crate) text_collation: String,
-    /// The SQL mode that the innermost program was created with.
-    pub(crate) sql_mode: String,
     /// The account whose privileges apply in place of the client's.
     definer: Option<String>,
     /// `None` until the running statement evaluates an expression or interprets a function.

@@ -7,6 +7,10 @@ use shardline_router::{
 };
 use std::collections::BTreeSet;
 
+/// Functions over several rows. Window functions are recognized by OVER.
+pub const AGGREGATES: &str = "AVG BIT_AND BIT_OR BIT_XOR COUNT GROUP_CONCAT JSON_ARRAYAGG \
+    JSON_OBJECTAGG MAX MIN STD STDDEV STDDEV_POP STDDEV_SAMP SUM VARIANCE VAR_POP VAR_SAMP";
+
 /// Replaces token sequences. `replace` returns the number of tokens at an index, and their new text.
 pub fn substitute(
     sql: &[u8],
@@ -44,13 +48,19 @@ pub fn follows_value(tokens: &Tokens<'_>, at: usize) -> bool {
     matches!(tokens.kind(at.wrapping_sub(1)), Some(Decimal | Integer | RightParen | String))
 }
 
+/// The same, or a qualified column does.
+fn follows_operand(tokens: &Tokens<'_>, at: usize) -> bool {
+    follows_value(tokens, at) || tokens.kind(at.wrapping_sub(2)) == Some(TokenKind::Dot)
+}
+
 /// Returns the columns of the tables that a query names, and its column aliases, in lowercase.
 pub fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for (at, name) in (1..tokens.len()).filter_map(|at| Some((at, tokens.identifier(at)?))) {
         let ends_item =
             tokens.kind(at + 1) == Some(TokenKind::Comma) || tokens.is_keyword(at + 1, "FROM");
-        let is_alias = tokens.is_keyword(at - 1, "AS") || (ends_item && follows_value(tokens, at));
+        let is_alias =
+            tokens.is_keyword(at - 1, "AS") || (ends_item && follows_operand(tokens, at));
         names.extend((is_alias && !tokens.is_keyword(at, "END")).then(|| name.to_lowercase()));
         let tables = catalog.databases.keys().filter_map(|database| catalog.table(database, &name));
         names.extend(tables.flat_map(|table| &table.columns).map(|it| it.name.to_lowercase()));

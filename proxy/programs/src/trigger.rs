@@ -2,7 +2,7 @@
 
 use crate::{
     tokens::substitute,
-    value::{TypedValue, Value},
+    value::{TypedValue, Value, variable_type},
 };
 use shardline_model::{
     catalog::{Column, Table},
@@ -80,7 +80,7 @@ impl TriggerProgram {
             Some((3, Some(name(variable).into_bytes())))
         });
         let declare = |one: &RowVariable| {
-            format!("INOUT {} {}", name(*one), table.columns[one.column].variable_type())
+            format!("INOUT {} {}", name(*one), variable_type(&table.columns[one.column]))
         };
         let parameters: Vec<String> = variables.iter().map(declare).collect();
         let head =

@@ -14,7 +14,7 @@ mod tests;
 mod typed;
 
 pub use collation::Collation;
-pub use data_type::{DataType, Storage};
+pub use data_type::{DataType, EXACT_MEMBERS, Storage, variable_type};
 pub use instant::Instant;
 pub use literal::Value;
 pub(crate) use null::null_like;

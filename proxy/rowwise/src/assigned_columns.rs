@@ -15,6 +15,18 @@ use shardline_router::{
 };
 use std::collections::BTreeMap;
 
+/// Returns a new row's column as a default expression reads it: a `NOT NULL` one is never NULL, even if
+/// a trigger has yet to fill it.
+pub(crate) fn read_by_default(row: &NewRow, table: &Table, at: usize) -> Option<Expression> {
+    let column = &table.columns[at];
+    let is_null = row[at].as_ref().map_or(!column.generated, |it| it.value == Some(Value::Null));
+    if is_null && !column.nullable {
+        Some(Value::implicit_default(column).into())
+    } else {
+        row[at].clone()
+    }
+}
+
 impl<H: Host> Run<'_, H> {
     /// Returns SQL that reads like `column` after an assignment. With `is_lenient`, a value that does
     /// not fit is adjusted.
@@ -53,8 +65,8 @@ impl<H: Host> Run<'_, H> {
         with_columns(sql, (table, alias), mode, |at| values.get(&at).cloned())
     }
 
-    /// Evaluates the values of a new row from left to right, if one of them reads a column. That has its
-    /// default until it is assigned.
+    /// Evaluates the values of a new row from left to right, if one of them reads a column, or what the
+    /// write changes. A column has its default until it is assigned.
     pub(crate) async fn evaluate_in_order(
         &mut self,
         insert: &Insert,
@@ -62,6 +74,7 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<(), H::Failure> {
         let (table, mode) = (&*insert.table, self.settings.mode);
         let names = (table, table.name.as_str());
+        let mut defaults = Vec::new();
         for &at in &insert.columns {
             let default = table.columns[at].default.as_deref().unwrap_or_default();
             match &row[at] {
@@ -74,13 +87,14 @@ impl<H: Host> Run<'_, H> {
                     && !columns_read(default.as_bytes(), names, mode).is_empty() =>
                 {
                     row[at] = self.default_of(table, at).await?;
+                    defaults.push(at);
                 }
                 Some(_) | None => {}
             }
         }
         let open = row.iter().flatten().filter(|it| it.value.is_none());
         let read = Vec::from_iter(open.flat_map(|it| columns_read(&it.sql, names, mode)));
-        if read.is_empty() {
+        if read.is_empty() && self.plan.changed_state.is_none() {
             return Ok(());
         }
 
@@ -98,14 +112,13 @@ impl<H: Host> Run<'_, H> {
         for &at in &insert.columns {
             let Some(given) = &mut row[at] else { continue };
             if given.value.is_none() {
-                let sql = self
-                    .after_assignments(
-                        &given.sql,
-                        (table, &table.name, mode),
-                        |at| current[at].clone(),
-                        self.ignores,
-                    )
-                    .await;
+                let is_default = defaults.contains(&at) && mode.is_mariadb();
+                let input = |other: usize| match is_default {
+                    true => read_by_default(&current, table, other),
+                    false => current[other].clone(),
+                };
+                let names = (table, table.name.as_str(), mode);
+                let sql = self.after_assignments(&given.sql, names, input, self.ignores).await;
                 let sql = self.unrounded(sql, &table.columns[at]).await;
                 let value = self.evaluate(&[sql], "").await?.remove(0);
                 *given = value.assigned_to(&table.columns[at]).into();

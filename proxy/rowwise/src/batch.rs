@@ -193,8 +193,8 @@ impl<'r, H: Host> Run<'r, H> {
         let mut firings = Vec::new();
         for at in 0..batch.old.len().max(batch.new.len()) {
             let old = batch.old.get(at).map_or(&[][..], |it| it);
-            let mut new = batch.new.get(at).cloned().unwrap_or_default();
-            firings.push(self.arguments(info, trigger, program, old, &mut new).await?);
+            let new = batch.new.get(at).map_or(&[][..], |it| it);
+            firings.push(self.arguments(info, trigger, program, old, new));
         }
         if step.reach == Reach::Appends {
             return self.host.fire_appending(&info.table, trigger, program, firings).await;

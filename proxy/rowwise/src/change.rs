@@ -5,6 +5,7 @@ use crate::{
     batch::{Batch, Write},
     row::{Reference, Row, TableInfo},
     sql::Expression,
+    streaming::RowFilter,
 };
 use shardline_error::SqlError;
 use shardline_model::{
@@ -32,6 +33,12 @@ pub(crate) fn reference(info: &TableInfo, alias: Option<&str>) -> String {
         || info.name.clone(),
         |alias| format!("{} AS {}", info.name, quote_identifier(alias)),
     )
+}
+
+/// Returns the clauses with which a query reads one locked row.
+pub(crate) fn locked_row(info: &TableInfo, alias: Option<&str>, row: &Row) -> String {
+    let (table, condition) = (reference(info, alias), info.locate(&[row]));
+    format!(" FROM {table} WHERE {condition}{} FOR UPDATE", info.limit())
 }
 
 /// Returns what qualifies a target's columns, including the dot.
@@ -137,7 +144,7 @@ impl<'a> LockedRow<'a> {
 
     /// A join may return a row several times. `seen` has a hash of each earlier one.
     fn is_first(&self, change: &Change, info: &TableInfo, seen: &mut BTreeSet<u128>) -> bool {
-        let hash = || xxh3_128((info.locate(&[&self.old]) + &info.name).as_bytes());
+        let hash = || xxh3_128(info.locate(&[&self.old]).as_bytes());
         !change.reads_others || !info.has_primary_key() || seen.insert(hash())
     }
 }
@@ -161,14 +168,27 @@ impl<H: Host> Run<'_, H> {
         change: &Change,
         sql: &[u8],
     ) -> Result<Outcome, H::Failure> {
-        if change.reads_others && self.settings.calls_functions {
+        let streamed = Box::pin(self.streamed_change(change)).await?;
+        if streamed.is_none() && change.reads_others && self.settings.calls_functions {
             return Err(SqlError::refused(&side_effects::refusal()).into());
         }
         self.check_replayable(change).await?;
+        if let Some((change, mut filter)) = streamed {
+            return self.change_limited(&change, &mut filter).await;
+        }
         if let Some(outcome) = self.update_at_once(change, sql).await? {
             return Ok(outcome);
         }
-        let mut total = self.change_locked(change).await?;
+        self.change_limited(change, &mut RowFilter::default()).await
+    }
+
+    /// Changes the rows, and for a DELETE with LIMIT as many further ones as have not counted.
+    async fn change_limited(
+        &mut self,
+        change: &Change,
+        filter: &mut RowFilter,
+    ) -> Result<Outcome, H::Failure> {
+        let mut total = self.change_locked(change, filter).await?;
         let is_delete = total.counts.is_none();
         let Some((order, limit)) = split_limit(&change.order_and_limit).filter(|_| is_delete)
         else {
@@ -188,29 +208,34 @@ impl<H: Host> Run<'_, H> {
             replaced = uncounted;
             let rest = format!("LIMIT {}, {}", self.skipped, limit - counted);
             let order_and_limit = [order, rest.as_bytes()].concat();
-            let more = self.change_locked(&Change { order_and_limit, ..change.clone() }).await?;
+            let more =
+                self.change_locked(&Change { order_and_limit, ..change.clone() }, filter).await?;
             total.affected += more.affected;
         }
     }
 
     /// Locks all rows, and then changes them. A single target has only one page in memory.
-    async fn change_locked(&mut self, change: &Change) -> Result<Outcome, H::Failure> {
+    async fn change_locked(
+        &mut self,
+        change: &Change,
+        filter: &mut RowFilter,
+    ) -> Result<Outcome, H::Failure> {
         let targets = Vec::from_iter(
             change.targets.iter().map(|it| (self.info(&it.table), self.assignments(it))),
         );
         let (mut locked, sorts_here) = self.lock_rows(change).await?;
         let mut total = Outcome::default();
         let mut found = vec![Vec::new(); targets.len()];
-        let mut seen = BTreeSet::new();
+        let mut seen = vec![BTreeSet::new(); targets.len()];
         self.return_row(&targets[0].0, None).await?;
         loop {
             let page = self.host.next_rows(&mut locked).await?;
             let is_last = page.is_empty();
             for values in page {
                 let mut values = values.into_iter();
-                for ((info, own), found) in targets.iter().zip(&mut found) {
+                for (((info, own), found), seen) in targets.iter().zip(&mut found).zip(&mut seen) {
                     let row = LockedRow::read(change, info, own, &mut values);
-                    found.extend(row.filter(|it| it.is_first(change, info, &mut seen)));
+                    found.extend(row.filter(|it| it.is_first(change, info, seen)));
                 }
             }
             if targets.len() > 1 && !is_last {
@@ -222,9 +247,22 @@ impl<H: Host> Run<'_, H> {
                 if sorts_here {
                     rows.sort_by_cached_key(|it| info.sort_key(&it.old));
                 }
-                self.change_rows(info, target, std::mem::take(rows), &mut total).await?;
+                let Some(condition) = filter.condition.clone() else {
+                    self.change_rows(info, target, std::mem::take(rows), &mut total).await?;
+                    // Another alias may have the same rows.
+                    self.changed.extend((targets.len() > 1).then_some(info.table.id));
+                    continue;
+                };
+                self.change_rows(info, target, Vec::new(), &mut total).await?;
+                for row in rows.drain(..) {
+                    let from = locked_row(info, target.alias.as_deref(), &row.old);
+                    let is_strict = self.applies_strict_mode(change);
+                    if self.passes(filter, Some(condition.clone()), &from, is_strict).await? {
+                        self.change_rows(info, target, vec![row], &mut total).await?;
+                    }
+                }
             }
-            if is_last {
+            if is_last || filter.is_done() {
                 return Ok(total);
             }
         }
@@ -286,7 +324,7 @@ impl<H: Host> Run<'_, H> {
             }
             for (old, assignments) in old.iter().zip(assignments) {
                 let Some(old) = self.current(info, old.clone()).await? else { continue };
-                let done = self
+                let (done, _) = self
                     .update(info, (alias, fires_if_skipped), &old, assignments.to_vec())
                     .await?;
                 let (matched, changed) = done.counts.unwrap_or_default();
@@ -355,12 +393,12 @@ impl<H: Host> Run<'_, H> {
         self.end_attempt(checked.map(|()| outcome), crate::constraints::is_violation).await
     }
 
-    /// Whether a referential action may have changed the table's rows since they were locked.
+    /// Whether a referential action, or another target, may have changed the table's rows since they were locked.
     fn may_have_changed(&self, info: &TableInfo) -> bool {
         let has_action = |it: &Reference| {
             [it.key.on_delete, it.key.on_update] != [ReferentialAction::Restrict; 2]
         };
-        self.cascaded.contains(&info.table.id)
+        self.changed.contains(&info.table.id)
             || (self.has_run_program && info.parents.iter().any(has_action))
     }
 

@@ -12,6 +12,7 @@ use shardline_model::{
     er,
     sql::{quote_identifier, quote_qualified},
 };
+use shardline_programs::value::{Storage, TypedValue};
 use shardline_router::write_plan::{batching::deletes_in_order, positions};
 use std::collections::BTreeSet;
 
@@ -21,6 +22,13 @@ const DEPTH_MAX: usize = 15;
 /// Whether IGNORE turns the error into a warning.
 pub(crate) fn is_violation(error: &SqlError) -> bool {
     [er::DUP_ENTRY, er::ROW_IS_REFERENCED_2, er::NO_REFERENCED_ROW_2].contains(&error.number)
+}
+
+/// Whether a row's values cause the error.
+pub(crate) fn is_about_row(error: &SqlError) -> bool {
+    matches!(error.state, [b'2', b'2' | b'3', ..])
+        || [er::WARN_DATA_TRUNCATED, er::NO_DEFAULT_FOR_FIELD, er::TRUNCATED_WRONG_VALUE_FOR_FIELD]
+            .contains(&error.number)
 }
 
 pub(crate) fn is_failed_check(error: &SqlError) -> bool {
@@ -64,6 +72,22 @@ fn exceeds_length(value: &Value, column: &Column) -> Option<String> {
     let is_string = ["char", "varchar", "binary", "varbinary"].contains(&column.type_name());
     let limit: usize = column.column_type.split(['(', ')']).nth(1)?.parse().ok()?;
     (is_string && length_max > limit).then(|| format!("CHAR_LENGTH({}) > {limit}", value.sql()))
+}
+
+/// Returns a foreign key's values in the `from` columns as the `to` columns have them. InnoDB compares
+/// the numbers of `ENUM` and `SET` values, not their labels.
+fn translated(key: &[Value], from: &[&Column], to: &[&Column]) -> Vec<Value> {
+    let translate = |(value, (from, to)): (&Value, (&&Column, &&Column))| {
+        let differs =
+            ["enum", "set"].contains(&from.type_name()) && from.column_type != to.column_type;
+        let typed = differs.then(|| TypedValue::of_column(value.clone(), from, true));
+        typed.and_then(|it| it.converted(Storage::Number)).unwrap_or_else(|| value.clone())
+    };
+    key.iter().zip(from.iter().zip(to)).map(translate).collect()
+}
+
+fn named<'t>(table: &'t Table, names: &[String]) -> Vec<&'t Column> {
+    names.iter().filter_map(|name| table.column(name)).collect()
 }
 
 /// Returns those keys of the rows that they did not have in `old`, which is empty for new rows.
@@ -149,6 +173,9 @@ impl<H: Host> Run<'_, H> {
         let missing = || no_parent(&parent.key, &info.table);
         let table = parent.other.as_ref().ok_or_else(missing)?;
         let names = &parent.key.parent_columns;
+        let own = self.catalog.table(&info.table.database, &info.table.name).unwrap_or(&info.table);
+        let (from, to) = (named(own, &parent.key.columns), named(table, names));
+        let keys = &Vec::from_iter(keys.iter().map(|key| translated(key, &from, &to)));
         let list: Vec<String> = names.iter().map(|name| quote_identifier(name)).collect();
         let head = format!(
             "SELECT {} FROM {}",
@@ -245,6 +272,18 @@ impl<H: Host> Run<'_, H> {
         {
             let values = child.columns.iter().map(|at| new[*at].clone().unwrap_or(Value::Null));
             let keys = keys_of(&[old], &child.columns);
+            let references_old_key = |row: &Row| {
+                child.other.as_ref().is_some_and(|it| it.id == info.table.id)
+                    && key_of(row, &positions(&info.table, &child.key.columns))
+                        .is_some_and(|key| keys.contains(&key))
+            };
+            // InnoDB looks for children before it changes the row's own reference.
+            if references_old_key(old) {
+                return Err(referenced(child, &info.table).into());
+            }
+            if references_old_key(new) {
+                return Err(no_parent(&child.key, &info.table).into());
+            }
             self.act(child, child.key.on_update, &keys, Some(values.collect())).await?;
         }
         Ok(())
@@ -278,6 +317,12 @@ impl<H: Host> Run<'_, H> {
         let Some(table) = reference.other.as_ref().filter(|_| !keys.is_empty()) else {
             return Ok(());
         };
+        let parent = self.catalog.parent_of(&reference.key).unwrap_or(table);
+        let (from, to) =
+            (named(parent, &reference.key.parent_columns), named(table, &reference.key.columns));
+        let keys = &Vec::from_iter(keys.iter().map(|key| translated(key, &from, &to)));
+        let new = new.map(|key| translated(&key, &from, &to));
+
         let (child, condition) = (self.info(table), any_key(&reference.key.columns, keys));
         let new = match action {
             ReferentialAction::SetNull => Some(vec![Value::Null; reference.columns.len()]),
@@ -314,7 +359,7 @@ impl<H: Host> Run<'_, H> {
                 return Err(referenced(reference, table).into());
             }
         }
-        self.cascaded.insert(table.id);
+        self.changed.insert(table.id);
         self.updating.push(new.is_some().then_some(table.id));
         let done = match new {
             None => Box::pin(self.delete_children(&child, &condition)).await,

@@ -2,12 +2,14 @@
 //! is exact only for the plainest. The others are read from a server.
 
 use crate::{Host, Run, Value, sql::Expression};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use shardline_model::{
     catalog::{Column, Table},
     details::{ROW_ID, ROW_ID_DEFAULT},
 };
-use shardline_programs::value::{DataType, TypedValue};
+use shardline_programs::value::{DataType, EXACT_MEMBERS};
 use shardline_router::lexer::SqlMode;
+use std::sync::Arc;
 
 impl<H: Host> Run<'_, H> {
     /// Returns the default of the column at `at`; `None` if it has none.
@@ -42,25 +44,64 @@ impl<H: Host> Run<'_, H> {
         Ok(Some(if is_sql { parse(printed, mode) } else { Value::Text(printed.to_owned()).into() }))
     }
 
-    /// Returns the members that a number selects, if a variable cannot have the column's type.
-    pub(crate) async fn members_of_number(
+    /// Has the steps use a table's exact `ENUM` and `SET` types.
+    pub(crate) async fn read_exact_members(
         &mut self,
-        table: &Table,
-        at: usize,
-        value: Option<&Value>,
-    ) -> Result<Option<Value>, H::Failure> {
-        let column = &table.columns[at];
-        let Some(Value::Number(number)) = value.filter(|_| column.has_inexact_members()) else {
+        table: &Arc<Table>,
+    ) -> Result<(), H::Failure> {
+        if !table.columns.iter().any(Column::has_inexact_members)
+            || self.tables.contains_key(&table.id)
+        {
+            return Ok(());
+        }
+        let mut exact = Table::clone(table);
+        for (at, column) in table.columns.iter().enumerate().filter(|it| it.1.has_inexact_members())
+        {
+            let mut members = self.host.exact_column(table, at).await?.members;
+            for member in &mut members {
+                if let Some(literal) = self.member_literal(column, member).await? {
+                    *member = literal;
+                }
+            }
+            let mark = if members.iter().any(|it| it.contains('?')) { EXACT_MEMBERS } else { "" };
+            exact.columns[at].column_type =
+                format!("{}({}){mark}", column.type_name(), members.join(","));
+        }
+        self.info(&Arc::new(exact));
+        Ok(())
+    }
+
+    /// Writes a member as text if every SQL mode reads that alike and utf8mb3 has its characters, and
+    /// otherwise in hexadecimal. Returns `None` if it has that form already.
+    async fn member_literal(
+        &mut self,
+        column: &Column,
+        member: &str,
+    ) -> Result<Option<String>, H::Failure> {
+        let is_plain = |text: &str| !text.contains(|it| it == '\\' || it > '\u{ffff}');
+        let charset = charset_of(column).unwrap_or("binary");
+        if let Some(digits) = member.strip_prefix("x'") {
+            let bytes = HEXLOWER_PERMISSIVE.decode(digits.trim_end_matches('\'').as_bytes());
+            return Ok(match bytes.map(|it| Value::of_bytes(charset, &it)) {
+                Ok(Value::Text(text)) if is_plain(&text) && !text.contains(char::is_control) => {
+                    Some(format!("'{}'", text.replace('\'', "''")))
+                }
+                _ => None,
+            });
+        }
+        if is_plain(member) {
             return Ok(None);
-        };
-        let members = self.host.exact_column(table, at).await?.members;
-        let members = Vec::from_iter(members.into_iter().map(|it| in_context(column, it)));
-        let members = members.iter().map(|it| parse(it, self.settings.mode).sql);
-        let function = if is_of_type(column, "enum") { "ELT" } else { "MAKE_SET" };
-        let mut sql = format!("IFNULL({function}({number},").into_bytes();
-        sql.extend(Vec::from_iter(members).join(&b','));
-        sql.extend(b"),'')");
-        Ok(self.evaluate(&[sql], "").await?.pop().map(TypedValue::into_literal))
+        }
+
+        let (text, end) =
+            (parse(member, self.settings.mode).sql, format!(" USING {charset}) AS BINARY)"));
+        let sql = [b"SELECT CAST(CONVERT(", &text[..], end.as_bytes()].concat();
+        Ok(match self.host.query(&sql).await?.concat().pop() {
+            Some(Value::Binary(bytes)) => {
+                Some(format!("x'{}'", HEXLOWER_PERMISSIVE.encode(&bytes)))
+            }
+            _ => None,
+        })
     }
 }
 

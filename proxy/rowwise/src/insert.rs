@@ -3,10 +3,10 @@
 
 use crate::{
     BATCH_ROWS, Host, Outcome, Run, Value,
+    assigned_columns::read_by_default,
     batch::{Batch, Write},
-    constraints::{is_failed_check, is_violation},
+    constraints::{is_about_row, is_failed_check, is_violation},
     row::{Row, TableInfo},
-    source_columns::SourceColumns,
     sql::{Expression, columns_read},
     upsert::new_values_read,
 };
@@ -17,9 +17,9 @@ use shardline_model::{
     er,
     sql::quote_identifier,
 };
-use shardline_router::shared_locks::with_shared_locks;
 use shardline_router::write_plan::positions;
 use shardline_router::write_statement::{Insert, Sql};
+use std::sync::Arc;
 
 /// The expression for each column of a new row; `None` for its default.
 pub(crate) type NewRow = Vec<Option<Expression>>;
@@ -54,56 +54,43 @@ fn has_subquery(insert: &Insert, rows: &[NewRow]) -> bool {
 
 impl<H: Host> Run<'_, H> {
     pub(crate) async fn insert(&mut self, insert: &Insert) -> Result<Outcome, H::Failure> {
-        let info = self.info(&insert.table);
-        let mode = self.settings.mode;
-        let unrounded = self.with_unrounded_query(insert).await;
-        let insert = unrounded.as_ref().unwrap_or(insert);
-        let source = SourceColumns::of(insert, self.catalog, mode);
-        let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
-        let Some(query) = source.as_ref().map(|it| &it.query).or(insert.query.as_ref()) else {
-            let rows = insert.rows.iter().map(|row| row.iter());
-            let mut rows =
-                new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?;
-            self.insert_rows(insert, &info, &mut rows, &mut total).await?;
-            return Ok(Outcome {
-                counts: total.counts.filter(|_| insert.rows.len() != 1),
-                ..total
-            });
-        };
-        let mut pages = self.open_rows(&with_shared_locks(query, mode, None), true).await?;
-        let mut page = self.host.next_rows(&mut pages).await?;
-        if page.is_empty() {
-            self.return_row(&info, None).await?;
+        let (info, mode) = (self.info(&insert.table), self.settings.mode);
+        let is_exact = Arc::ptr_eq(&info.table, &insert.table) || info.table == insert.table;
+        let exact = (!is_exact).then(|| Insert { table: info.table.clone(), ..insert.clone() });
+        let insert = exact.as_ref().unwrap_or(insert);
+        if let Some(query) = &insert.query {
+            return Box::pin(self.insert_selected(insert, &info, query)).await;
         }
-        while !page.is_empty() {
-            for rows in page.chunks_mut(if source.is_some() { 1 } else { BATCH_ROWS }) {
-                let bound = source.as_ref().map(|source| source.bind(&mut rows[0]));
-                let rows = rows.iter_mut().map(|row| row.drain(..));
-                let mut rows = new_rows(insert, rows, |it, column| it.assigned_to(column).into())?;
-                self.insert_rows(bound.as_ref().unwrap_or(insert), &info, &mut rows, &mut total)
-                    .await?;
-            }
-            page = self.host.next_rows(&mut pages).await?;
-        }
-        Ok(total)
+
+        let rows = insert.rows.iter().map(|row| row.iter());
+        let mut rows =
+            new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?;
+        let mut total = Outcome::default();
+        let is_serial = self.plan.changed_state.is_some();
+        self.insert_rows(insert, &info, &mut rows, is_serial, &mut total).await?;
+        Ok(Outcome { counts: total.counts.filter(|_| insert.rows.len() != 1), ..total })
     }
 
-    /// Inserts at least one row, and adds the response to `total`.
-    async fn insert_rows(
+    /// Inserts at least one row, and adds the response to `total`. With `is_serial`, each is evaluated
+    /// only once the previous one is complete.
+    pub(crate) async fn insert_rows(
         &mut self,
         insert: &Insert,
         info: &TableInfo,
         rows: &mut [NewRow],
+        is_serial: bool,
         total: &mut Outcome,
     ) -> Result<(), H::Failure> {
-        for row in rows.iter_mut() {
+        for row in rows.iter_mut().filter(|_| !is_serial) {
             self.evaluate_in_order(insert, row).await?;
         }
         let is_upsert = insert.replaces || !insert.on_duplicate.is_empty();
         let is_ordered = info.has_triggers(RowEvent::Insert)
             || (is_upsert && !info.table.triggers().is_empty())
             || (rows.len() > 1 && info.references_itself());
-        let together = if is_ordered {
+        let together = if is_serial {
+            None
+        } else if is_ordered {
             Box::pin(self.insert_batch(insert, info, rows)).await?
         } else {
             self.insert_together(insert, info, rows).await?
@@ -116,6 +103,9 @@ impl<H: Host> Run<'_, H> {
         }
         self.return_row(info, None).await?;
         for row in rows {
+            if is_serial {
+                self.evaluate_in_order(insert, row).await?;
+            }
             let (outcome, is_generated) = Box::pin(self.insert_row(insert, info, row)).await?;
             total.add_rows(&outcome, 1, is_generated);
             // The times in a query's rows are in the zone that has read them.
@@ -147,9 +137,8 @@ impl<H: Host> Run<'_, H> {
                 let Some(open) = row[at].as_ref().filter(|it| it.value.is_none()) else { continue };
                 if places.last() != Some(&(number, at)) {
                     let names = (table, table.name.as_str(), self.settings.mode);
-                    let sql = self
-                        .after_assignments(&open.sql, names, |it| row[it].clone(), self.ignores)
-                        .await;
+                    let input = |it| read_by_default(row, table, it);
+                    let sql = self.after_assignments(&open.sql, names, input, self.ignores).await;
                     expressions.push(self.unrounded(sql, &table.columns[at]).await);
                     places.push((number, at));
                 }
@@ -325,7 +314,15 @@ impl<H: Host> Run<'_, H> {
             may_undo = handles_duplicates.then_some(is_violation);
             written = self.check_new(info, &Vec::from_iter(&values), &[]).await.map(|()| outcome);
         }
-        self.end_attempt(written, |error| may_undo.is_some_and(|it| it(error))).await
+        // Of the errors of several rows, a server reports the first row's.
+        let finds_first = written.is_err()
+            && !insert.has_side_effects
+            && (2..=BATCH_ROWS).contains(&rows.len())
+            && self.host.can_roll_back(&info.table).await;
+        let is_undone = |error: &SqlError| {
+            may_undo.is_some_and(|it| it(error)) || (finds_first && is_about_row(error))
+        };
+        self.end_attempt(written, is_undone).await
     }
 
     /// Inserts one row, firing its triggers. Also returns whether it got a generated id.
@@ -386,8 +383,13 @@ impl<H: Host> Run<'_, H> {
                     return Ok((self.update_duplicate(insert, info, &old, row).await?, false));
                 }
                 let returning = self.returning.take();
-                replaced += self.delete(info, &[old]).await?;
+                let deleted = self.delete(info, &[old]).await;
                 self.returning = returning;
+                // A server rejects the new row's values before it deletes a duplicate.
+                if deleted.as_ref().err().and_then(H::error_of).is_some_and(is_violation) {
+                    self.check_duplicate(info, row).await?;
+                }
+                replaced += deleted?;
             }
             self.host.savepoint()?;
             let done = self.write_insert(info, row, &clocks).await;

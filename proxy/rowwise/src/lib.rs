@@ -12,16 +12,19 @@ mod assigned_columns;
 mod batch;
 mod cascaded_values;
 mod change;
+mod clauses;
 mod constraints;
 mod exact_columns;
 pub mod handler;
 mod insert;
+mod insert_select;
 mod local_parents;
 pub mod old_values;
 mod quotients;
 mod row;
 mod source_columns;
 mod sql;
+mod streaming;
 mod update;
 mod update_time;
 mod upsert;
@@ -38,11 +41,13 @@ use shardline_model::{
     id::TableId,
 };
 use shardline_programs::{
+    interpreter::Signature,
     trigger::{Argument, TriggerProgram},
-    value::{TypedValue, Value},
+    value::{DataType, TypedValue, Value},
 };
 use shardline_router::{
     lexer::SqlMode,
+    plan::TableName,
     write_plan::WritePlan,
     write_statement::{WriteBody, WriteStatement},
 };
@@ -69,7 +74,7 @@ pub trait Host {
     /// Runs a query.
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure>;
 
-    /// Runs a query with expressions of the client, whose values may be stored.
+    /// Runs a query with expressions of the client, whose values may be stored. Its subqueries lock their rows.
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure>;
 
     /// Like [`Self::query_exactly`], for a result that may be of any size.
@@ -131,6 +136,9 @@ pub trait Host {
 
     /// Whether a column is a `JSON` column of MariaDB.
     async fn is_document(&mut self, table: &Table, column: &Column) -> Result<bool, Self::Failure>;
+
+    /// Reads how a stored function is declared.
+    async fn signature(&mut self, function: &TableName) -> Result<Signature, Self::Failure>;
 
     /// Has a server convert a value as storing it in the column does.
     async fn convert(
@@ -232,6 +240,9 @@ pub struct Request<'r> {
 /// The error that one server would return, or the host's.
 pub async fn run<H: Host>(host: &mut H, request: Request<'_>) -> Result<Outcome, H::Failure> {
     let mut run = Run::new(host, request);
+    for change in &request.plan.changes {
+        Box::pin(run.read_exact_members(&change.table)).await?;
+    }
     match &request.statement.body {
         WriteBody::Insert(insert) => Box::pin(run.insert(insert)).await,
         WriteBody::Change(change) => Box::pin(run.change(change, request.sql)).await,
@@ -249,8 +260,8 @@ struct Run<'r, H> {
     skips_failed_checks: bool,
     returning: Option<&'r [u8]>,
     tables: BTreeMap<TableId, Arc<TableInfo>>,
-    /// The tables that referential actions have changed.
-    cascaded: BTreeSet<TableId>,
+    /// The tables that referential actions, or earlier targets of the statement, have changed.
+    changed: BTreeSet<TableId>,
     /// Whether a trigger or a function may have run, whose writes have referential actions too.
     has_run_program: bool,
     /// The running change and the referential actions below it; for each, the table that it updates.
@@ -279,7 +290,7 @@ impl<'r, H: Host> Run<'r, H> {
             ignores: statement.ignores,
             returning: statement.returning.as_deref(),
             tables: BTreeMap::new(),
-            cascaded: BTreeSet::new(),
+            changed: BTreeSet::new(),
             has_run_program: settings.calls_functions,
             updating: Vec::new(),
             deleting: Vec::new(),
@@ -303,7 +314,7 @@ impl<'r, H: Host> Run<'r, H> {
     ) -> Result<Vec<usize>, H::Failure> {
         let mut assigned = Vec::new();
         for (trigger, program) in info.triggers(is_before, event) {
-            let arguments = self.arguments(info, trigger, program, old, new).await?;
+            let arguments = self.arguments(info, trigger, program, old, new);
             self.has_run_program = true;
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;
             for (variable, value) in program.variables.iter().zip(results) {
@@ -319,29 +330,26 @@ impl<'r, H: Host> Run<'r, H> {
     }
 
     /// Returns the values of a trigger's `OLD` and `NEW` columns.
-    async fn arguments(
-        &mut self,
+    fn arguments(
+        &self,
         info: &TableInfo,
         trigger: &Trigger,
         program: &TriggerProgram,
         old: &[Option<Value>],
-        new: &mut row::Row,
-    ) -> Result<Vec<Argument>, H::Failure> {
-        for at in program.variables.iter().filter(|it| it.is_new).map(|it| it.column) {
-            let value = new.get(at).and_then(Option::as_ref);
-            if let Some(members) = self.members_of_number(&info.table, at, value).await? {
-                new[at] = Some(members);
-            }
-        }
-
+        new: &[Option<Value>],
+    ) -> Vec<Argument> {
         let arguments = program.variables.iter().map(|variable| {
-            let row = if variable.is_new { &new[..] } else { old };
+            let row = if variable.is_new { new } else { old };
             let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
             // Before a row is stored, its values may not have their columns' types yet.
-            let is_stored = !variable.is_new || (!trigger.is_before && info.has_primary_key());
+            let is_kept = old.get(variable.column).is_some_and(|it| it.as_ref() == Some(&value));
+            let is_written = !trigger.is_before
+                && info.has_primary_key()
+                && !DataType::of(&info.table.columns[variable.column].column_type).pads(&value);
+            let is_stored = !variable.is_new || is_kept || is_written;
             Argument { value, is_stored, ignores_errors: self.ignores }
         });
-        Ok(arguments.collect())
+        arguments.collect()
     }
 
     /// Ends the savepoint of one row. Under IGNORE, a violated constraint skips the row.

@@ -35,15 +35,13 @@ impl<H: Host> Run<'_, H> {
         query.and_then(|it| it.strip_prefix(SELECT).map(<[u8]>::to_vec)).unwrap_or(expression)
     }
 
-    /// The same for the query of an INSERT .. SELECT; `None` if that needs no change.
-    pub(crate) async fn with_unrounded_query(&mut self, insert: &Insert) -> Option<Insert> {
-        let query = insert.query.as_ref()?;
+    /// The same for the query of an INSERT .. SELECT.
+    pub(crate) async fn unrounded_query(&mut self, insert: &Insert, query: &[u8]) -> Sql {
         let mut wanted = Vec::new();
         for at in &insert.columns {
             wanted.push(self.digits_for(&insert.table.columns[*at], query).await);
         }
-        let query = with_digits(query, self.settings.mode, &wanted)?;
-        Some(Insert { query: Some(query), ..insert.clone() })
+        with_digits(query, self.settings.mode, &wanted).unwrap_or_else(|| query.to_vec())
     }
 
     /// Runs a query for values that the write will store.

@@ -1,8 +1,8 @@
-//! The columns of an INSERT ... SELECT's source that its ON DUPLICATE KEY UPDATE reads. They are
-//! selected with each row, and replaced by that row's values.
+//! The columns of an INSERT .. SELECT's source that expressions outside its query read. They are selected
+//! with each row, and replaced by that row's values.
 
-use crate::TypedValue;
-use shardline_model::catalog::{Catalog, Column};
+use crate::{TypedValue, sql::is_numeric_operand};
+use shardline_model::catalog::{Catalog, Column, Table};
 use shardline_programs::{
     tokens::{column_names, follows_value, parenthesized, substitute},
     value::DataType,
@@ -11,105 +11,189 @@ use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::{Insert, Sql},
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
-/// Where an assignment has a column of the source.
-enum Place<'c> {
-    /// It is the whole value for this column.
-    Copied(&'c Column),
-    /// It is an operand of arithmetic.
+/// Where an expression has a column of the source.
+enum Place {
+    /// It is the whole expression.
+    Whole,
+    /// It is an operand of arithmetic, or is compared with an integer.
     Operand,
     Other,
 }
 
-/// An upsert that may read its source.
-pub(crate) struct SourceColumns<'i> {
-    insert: &'i Insert,
+/// The source of one statement.
+pub(crate) struct SourceColumns<'c> {
+    catalog: &'c Catalog,
     mode: SqlMode,
     /// The columns of the tables that the query names, and its column aliases, in lowercase.
     names: BTreeSet<String>,
-    /// The references, in textual order.
+    /// The references that the query selects after its own items.
     references: Vec<Sql>,
-    /// The query, with the references as further columns.
-    pub(crate) query: Sql,
 }
 
-impl<'i> SourceColumns<'i> {
-    /// Returns `None` if no assignment reads the source, or further columns would change its rows.
-    pub(crate) fn of(insert: &'i Insert, catalog: &Catalog, mode: SqlMode) -> Option<Self> {
-        let query = insert.query.as_ref().filter(|_| !insert.on_duplicate.is_empty())?;
-        let tokens = Lexer::tokenize(query, mode).ok()?;
-        let (list, rest) = query.split_at(tokens.get(end_of_list(&tokens)?)?.span.range().start);
-        let names = column_names(&tokens, catalog);
-        let found = Self { insert, mode, names, references: Vec::new(), query: Sql::new() };
-        let mut references = Vec::new();
-        found.assignments(|reference, _| {
-            references.push(reference);
+/// The values that one row has for the references.
+pub(crate) struct SourceRow<'s> {
+    source: &'s SourceColumns<'s>,
+    values: Vec<TypedValue>,
+}
+
+/// The names of a subquery, which hide those of the source.
+#[derive(Default)]
+struct InnerNames {
+    tokens: Range<usize>,
+    columns: BTreeSet<String>,
+    tables: BTreeSet<String>,
+}
+
+impl<'c> SourceColumns<'c> {
+    pub(crate) fn of(query: &[u8], catalog: &'c Catalog, mode: SqlMode) -> Self {
+        let names = Lexer::tokenize(query, mode).map(|it| column_names(&it, catalog));
+        Self { catalog, mode, names: names.unwrap_or_default(), references: Vec::new() }
+    }
+
+    /// Whether an expression reads a column of the source.
+    pub(crate) fn are_read(&self, sql: &[u8]) -> bool {
+        !self.references_in(sql, None).is_empty()
+    }
+
+    /// Adds the references of these expressions to the query, unless that would change its rows. Each
+    /// comes with the table whose columns take precedence in it.
+    pub(crate) fn select<'e>(
+        &mut self,
+        query: Sql,
+        expressions: impl Iterator<Item = (&'e Sql, Option<&'e Table>)>,
+    ) -> Sql {
+        let found = expressions.flat_map(|(sql, target)| self.references_in(sql, target));
+        let references = Vec::from_iter(BTreeSet::from_iter(found));
+        let end = || {
+            let tokens = Lexer::tokenize(&query, self.mode).ok()?;
+            Some(tokens.get(end_of_list(&tokens)?)?.span.range().start)
+        };
+        let Some(end) = (!references.is_empty()).then(end).flatten() else { return query };
+        self.references = references;
+        [&query[..end], b",", &self.references.join(&b','), b" ", &query[end..]].concat()
+    }
+
+    pub(crate) fn has_references(&self) -> bool {
+        !self.references.is_empty()
+    }
+
+    /// Takes the references' values from a row of the query.
+    pub(crate) fn take_values(&self, row: &mut Vec<TypedValue>) -> SourceRow<'_> {
+        let values = row.split_off(row.len().saturating_sub(self.references.len()));
+        SourceRow { source: self, values }
+    }
+
+    fn references_in(&self, sql: &[u8], target: Option<&Table>) -> Vec<Sql> {
+        let mut found = Vec::new();
+        self.replace(sql, target, |reference, _| {
+            found.push(reference);
             None
         });
-        let query = [list, b",", &references.join(&b','), b" ", rest].concat();
-        (!references.is_empty()).then_some(Self { references, query, ..found })
+        found
     }
 
-    /// Takes the further columns from a row of the query, and returns the upsert for that row.
-    pub(crate) fn bind(&self, row: &mut Vec<TypedValue>) -> Insert {
-        let mut values = row.drain(row.len().saturating_sub(self.references.len())..);
-        let on_duplicate = self.assignments(|_, place| {
-            let value = values.next()?;
-            let sql = match place {
-                Place::Copied(column) => {
-                    value.assigned(DataType::of(&column.column_type).storage())
-                }
-                Place::Operand => format!("({})", value.operand()),
-                Place::Other => format!("({})", value.json_argument()),
-            };
-            Some(sql.into())
-        });
-        Insert { on_duplicate, ..self.insert.clone() }
-    }
-
-    /// Returns the assignments, with each reference outside subqueries passed through `replace`.
-    fn assignments(
+    /// Passes each reference of an expression through `replace`.
+    fn replace(
         &self,
-        mut replace: impl FnMut(Sql, Place<'_>) -> Option<Sql>,
-    ) -> Vec<(usize, Sql)> {
-        let target = &self.insert.table;
-        let mut visit = |column: usize, tokens: &Tokens<'_>, at: usize| {
+        sql: &[u8],
+        target: Option<&Table>,
+        mut replace: impl FnMut(Sql, Place) -> Option<Sql>,
+    ) -> Sql {
+        let mut inner = InnerNames::default();
+        substitute(sql, self.mode, |tokens, at| {
             let is = |at: usize, kind| tokens.kind(at) == Some(kind);
-            if is(at, TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT") {
-                return Some((parenthesized(tokens, at), None));
+            if at >= inner.tokens.end {
+                let opens = is(at, TokenKind::LeftParen) && tokens.is_keyword(at + 1, "SELECT");
+                inner = if opens { self.inner_names(tokens, at) } else { InnerNames::default() };
             }
             tokens.identifier(at)?;
             let last = (at..).step_by(2).find(|last| !is(last + 1, TokenKind::Dot))?;
             let name = tokens.identifier(last)?;
             let is_of_source = if last > at {
-                tokens.identifier(last - 2)? != target.name
-                    || (last > at + 2 && tokens.identifier(at)? != target.database)
+                let table = tokens.identifier(last - 2)?;
+                let is_of_target = |it: &Table| {
+                    table == it.name
+                        && (last == at + 2
+                            || tokens.identifier(at).is_some_and(|db| db == it.database))
+                };
+                !target.is_some_and(is_of_target) && !inner.tables.contains(&*table)
             } else {
                 // After a value, a word is a keyword, as in INTERVAL 1 DAY.
                 !follows_value(tokens, at)
-                    && target.column_index(&name).is_none()
+                    && !tokens.is_keyword(at.wrapping_sub(1), "AS")
+                    && !is(at + 1, TokenKind::String)
+                    && target.is_none_or(|it| it.column_index(&name).is_none())
                     && self.names.contains(&name.to_lowercase())
+                    && !inner.columns.contains(&name.to_lowercase())
             };
+            let is_table = !inner.tokens.is_empty()
+                && tokens.is_any_keyword(at.wrapping_sub(1), &["FROM", "JOIN"]);
+            let is_column = is_of_source && !is_table && !is(last + 1, TokenKind::LeftParen);
             let text = (at..=last).flat_map(|at| tokens.text(at)).copied();
-            let is_column = is_of_source && !is(last + 1, TokenKind::LeftParen);
-            let is_whole = (0..at).all(|at| is(at, TokenKind::LeftParen))
-                && (last + 1..tokens.len()).all(|at| is(at, TokenKind::RightParen));
-            let is_operator =
-                |at: usize| matches!(tokens.text(at), b"+" | b"-" | b"*" | b"/" | b"%");
-            let place = match () {
-                () if is_whole => Place::Copied(&target.columns[column]),
-                () if is_operator(at.wrapping_sub(1)) || is_operator(last + 1) => Place::Operand,
-                () => Place::Other,
-            };
-            Some((last + 1 - at, is_column.then(|| replace(text.collect(), place)).flatten()))
+            let new = is_column.then(|| replace(text.collect(), place(tokens, at..last + 1)));
+            Some((last + 1 - at, new.flatten()))
+        })
+    }
+
+    fn inner_names(&self, tokens: &Tokens<'_>, open: usize) -> InnerNames {
+        let range = open..open + parenthesized(tokens, open);
+        let text = Vec::from_iter(range.clone().map(|at| tokens.text(at))).join(&b' ');
+        let is_qualifier = |at: usize| tokens.kind(at + 1) == Some(TokenKind::Dot);
+        let names = |wanted: &dyn Fn(usize) -> bool| {
+            let found = range.clone().filter(|at| wanted(*at));
+            BTreeSet::from_iter(found.filter_map(|at| Some(tokens.identifier(at)?.into_owned())))
         };
-        let assignments = self.insert.on_duplicate.iter();
-        assignments
-            .map(|(column, sql)| {
-                (*column, substitute(sql, self.mode, |tokens, at| visit(*column, tokens, at)))
-            })
-            .collect()
+        let qualifiers = names(&is_qualifier);
+        let has_alias = |at: usize| {
+            tokens.is_keyword(at + 1, "AS")
+                || (!is_qualifier(at + 1)
+                    && tokens.identifier(at + 1).is_some_and(|it| qualifiers.contains(&*it)))
+        };
+        let tables = names(&|at| !is_qualifier(at) && !has_alias(at));
+        InnerNames {
+            columns: Self::of(&text, self.catalog, self.mode).names,
+            tables,
+            tokens: range,
+        }
+    }
+}
+
+impl SourceRow<'_> {
+    /// Returns an expression with this row's values. `column` is the one that it is assigned to.
+    pub(crate) fn bind(&self, sql: &[u8], target: Option<&Table>, column: Option<&Column>) -> Sql {
+        self.source.replace(sql, target, |reference, place| {
+            let value = self.values.get(self.source.references.binary_search(&reference).ok()?)?;
+            let sql = match (place, column) {
+                (Place::Whole, Some(it)) => value.assigned(DataType::of(&it.column_type).storage()),
+                (Place::Operand, _) => format!("({})", value.operand()),
+                (Place::Whole | Place::Other, _) => format!("({})", value.json_argument()),
+            };
+            Some(sql.into())
+        })
+    }
+
+    /// Returns the statement for this row.
+    pub(crate) fn bind_upsert(&self, insert: &Insert) -> Insert {
+        let table = &*insert.table;
+        let bind = |(at, sql): &(usize, Sql)| {
+            (*at, self.bind(sql, Some(table), Some(&table.columns[*at])))
+        };
+        Insert { on_duplicate: insert.on_duplicate.iter().map(bind).collect(), ..insert.clone() }
+    }
+}
+
+fn place(tokens: &Tokens<'_>, reference: Range<usize>) -> Place {
+    let is = |at: usize, kind| tokens.kind(at) == Some(kind);
+    if (0..reference.start).all(|at| is(at, TokenKind::LeftParen))
+        && (reference.end..tokens.len()).all(|at| is(at, TokenKind::RightParen))
+    {
+        Place::Whole
+    } else if is_numeric_operand(tokens, &reference) {
+        Place::Operand
+    } else {
+        Place::Other
     }
 }
 

@@ -10,7 +10,7 @@ use shardline_router::{
     lexer::{SqlMode, TokenKind, Tokens},
     write_statement::Sql,
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 /// An expression that is assigned to a column.
 #[derive(Clone, Debug, PartialEq)]
@@ -80,6 +80,25 @@ fn is_syntax(tokens: &Tokens<'_>, at: usize) -> bool {
         }
 }
 
+/// Whether these tokens are an operand of arithmetic, or are compared with an integer.
+pub(crate) fn is_numeric_operand(tokens: &Tokens<'_>, range: &Range<usize>) -> bool {
+    let is_operator =
+        |at: usize| matches!(tokens.text(at), b"+" | b"-" | b"*" | b"/" | b"%" | b"&" | b"|");
+    let compares =
+        matches!(tokens.text(range.end), b"=" | b"<>" | b"!=" | b"<" | b">" | b"<=" | b">=");
+    is_operator(range.start.wrapping_sub(1))
+        || is_operator(range.end)
+        || (compares && tokens.kind(range.end + 1) == Some(TokenKind::Integer))
+}
+
+/// Returns the SQL for a column's value in the form that these tokens need.
+fn in_place(sql: Sql, column: &Column, tokens: &Tokens<'_>, range: Range<usize>) -> Sql {
+    match is_numeric_operand(tokens, &range) {
+        true => DataType::of(&column.column_type).operand(sql),
+        false => sql,
+    }
+}
+
 /// Replaces the columns of `table` in an expression, where `replace` returns SQL for one. Subqueries
 /// stay as they are.
 pub(crate) fn with_columns(
@@ -110,7 +129,8 @@ pub(crate) fn with_columns(
         let column = table.column_index(&name)?;
         let is_keyword =
             count == 1 && tokens.kind(at) == Some(TokenKind::Word) && is_syntax(tokens, at);
-        Some((count, (!is_keyword).then(|| replace(column)).flatten()))
+        let new = (!is_keyword).then(|| replace(column)).flatten();
+        Some((count, new.map(|sql| in_place(sql, &table.columns[column], tokens, at..at + count))))
     })
 }
 
@@ -141,7 +161,8 @@ pub(crate) fn with_new_row(
             TokenKind::Dot if tokens.identifier(at).as_deref() == Some(row_alias?) => (3, at + 2),
             _ => return None,
         };
-        Some((count, Some(value(table.column_index(&tokens.identifier(name)?)?))))
+        let column = table.column_index(&tokens.identifier(name)?)?;
+        Some((count, Some(in_place(value(column), &table.columns[column], tokens, at..at + count))))
     })
 }
 

@@ -2,7 +2,7 @@
 
 use crate::{
     Host, Outcome, Run, Value,
-    change::{Assignments, UpdateForm, reference, update_sql},
+    change::{Assignments, UpdateForm, locked_row, update_sql},
     row::{Row, TableInfo},
     sql::{Expression, columns_read},
 };
@@ -16,14 +16,14 @@ use std::collections::BTreeSet;
 
 impl<H: Host> Run<'_, H> {
     /// Updates a locked row, firing its triggers. With `fires_if_skipped`, AFTER triggers fire even
-    /// for a row that IGNORE skips.
+    /// for a row that IGNORE skips. Also returns the new row, if its AFTER triggers have fired.
     pub(crate) async fn update(
         &mut self,
         info: &TableInfo,
         (alias, fires_if_skipped): (Option<&str>, bool),
         old: &Row,
         mut assignments: Assignments,
-    ) -> Result<Outcome, H::Failure> {
+    ) -> Result<(Outcome, Option<Row>), H::Failure> {
         let mode = self.settings.mode;
         let mut used = info.used(true, RowEvent::Update);
         let generates = used.iter().any(|at| info.table.columns[*at].generated);
@@ -32,7 +32,8 @@ impl<H: Host> Run<'_, H> {
             let sql = &assignments[at].1.sql;
             let reads_generated = are_read(&info.table, sql, mode);
             // A server evaluates the assignments before it fires a trigger.
-            let is_exposed = fires_first && reads_shared_state(sql, mode, self.catalog);
+            let is_exposed = (fires_first || self.plan.changed_state.is_some())
+                && reads_shared_state(sql, mode, self.catalog);
             if !(self.settings.calls_functions || generates || reads_generated || is_exposed) {
                 continue;
             }
@@ -79,19 +80,19 @@ impl<H: Host> Run<'_, H> {
         let done = self.write_update(info, (alias, self.ignores), old, assignments).await;
         // MariaDB's UPDATE IGNORE does not warn about a key.
         let (outcome, mut new) = match self.end_row(done, !fires_if_skipped).await? {
-            Some((outcome, _)) if outcome.has_failed_check() => return Ok(outcome),
+            Some((outcome, _)) if outcome.has_failed_check() => return Ok((outcome, None)),
             done if fires_if_skipped && done.as_ref().is_none_or(|it| may_be_skipped(&it.0)) => {
                 self.convert(info, &mut wanted, &used).await?;
                 (done.map(|it| it.0).unwrap_or_default(), wanted)
             }
             Some((outcome, new)) if !(self.ignores && is_rejected(&outcome)) => (outcome, new),
-            _ => return Ok(Outcome::default()),
+            _ => return Ok((Outcome::default(), None)),
         };
         if matches!(outcome.counts, Some((_, 0))) {
             show_times(&mut new);
         }
         self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
-        Ok(outcome)
+        Ok((outcome, Some(new)))
     }
 
     /// Updates a locked row and enforces its constraints. Also returns the new row.
@@ -191,12 +192,7 @@ impl<H: Host> Run<'_, H> {
         {
             let on_old = self.on_old_row(info, alias, assignments).await?;
             let expressions = Vec::from_iter(places.iter().map(|at| on_old[*at].clone()));
-            let from = format!(
-                " FROM {} WHERE {}{} FOR UPDATE",
-                reference(info, alias),
-                info.locate(&[old]),
-                info.limit()
-            );
+            let from = locked_row(info, alias, old);
             for (at, value) in places.into_iter().zip(self.evaluate(&expressions, &from).await?) {
                 assignments[at].1 =
                     value.assigned_to(&info.table.columns[assignments[at].0]).into();

@@ -2,7 +2,7 @@
 
 use crate::{
     Host, Outcome, Run, Value,
-    constraints::is_failed_check,
+    constraints::{is_about_row, is_failed_check},
     insert::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
@@ -180,14 +180,7 @@ impl<H: Host> Run<'_, H> {
             self.host.warn(&error);
             return Ok(false);
         }
-        let is_about_value = matches!(error.state, [b'2', b'2' | b'3', ..])
-            || [
-                er::WARN_DATA_TRUNCATED,
-                er::NO_DEFAULT_FOR_FIELD,
-                er::TRUNCATED_WRONG_VALUE_FOR_FIELD,
-            ]
-            .contains(&error.number);
-        if self.ignores && is_about_value { Ok(true) } else { Err(error.into()) }
+        if self.ignores && is_about_row(&error) { Ok(true) } else { Err(error.into()) }
     }
 
     /// Returns SQL that reads like `VALUES(column)`. `target` is the column that gets just this value.
@@ -261,7 +254,7 @@ impl<H: Host> Run<'_, H> {
             assignments
                 .push((*target, Expression::for_column(&sql, &info.table.columns[*target], mode)));
         }
-        let done = self.update(info, (None, false), old, assignments).await?;
+        let (done, updated) = self.update(info, (None, false), old, assignments).await?;
         // Unlike an UPDATE, an INSERT of one row rejects NULL in every mode.
         let null = done.warnings.iter().find(|it| it.number == er::BAD_NULL_ERROR);
         if let Some(error) = null.filter(|_| insert.rows.len() == 1 && !self.ignores) {
@@ -271,12 +264,12 @@ impl<H: Host> Run<'_, H> {
             return Ok(Outcome { counts: Some((1, 0)), ..Outcome::default() });
         }
 
-        self.return_row(info, Some(old)).await?;
+        self.return_row(info, updated.as_ref()).await?;
         let changed = done.counts.unwrap_or_default().1;
         let id = info
             .table
             .auto_increment
-            .and_then(|id| old[id].as_ref()?.integer())
+            .and_then(|id| updated.as_ref()?[id].as_ref()?.integer())
             .filter(|_| changed > 0);
         let insert_id = done.last_insert_id.or(id.map(|id| id as u64)).unwrap_or(0);
         Ok(Outcome {

@@ -1,6 +1,10 @@
 //! Types of procedure variables, and which values fit them without conversion by a server.
 
-use crate::{cursor::Cursor, plan::Refusal};
+use crate::{
+    cursor::Cursor,
+    lexer::{Lexer, SqlMode},
+    plan::Refusal,
+};
 
 /// A declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -139,6 +143,12 @@ impl VariableType {
     pub(super) fn bigint() -> Self {
         let plain = NativeValues::Integers(i64::MIN, i64::MAX);
         Self::Declared { text: "BIGINT".to_owned(), plain, charset: Charset::None }
+    }
+
+    /// Parses a data type.
+    pub fn parse(text: &str) -> Option<Self> {
+        let tokens = Lexer::tokenize(text.as_bytes(), SqlMode::default()).ok()?;
+        Self::read(&mut Cursor::new(&tokens), &[]).ok()
     }
 
     /// Reads a type up to one of these words, a comma, a semicolon or a closing parenthesis.

@@ -19,7 +19,7 @@ use shardline_model::{
     catalog::{Catalog, Table},
     details::{RowEvent, TriggerOrder},
 };
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 /// Maximum number of tokens between CREATE and TRIGGER.
 const HEAD_TOKENS_MAX: usize = 12;
@@ -63,6 +63,10 @@ pub struct BodyTraits {
     pub replaces_rows: bool,
     /// The tables that it uses, also through functions.
     pub tables: Vec<Arc<Table>>,
+    /// The variables that it names, also through functions.
+    pub variables: BTreeSet<String>,
+    /// Whether it may call a procedure, whose tables and variables the catalog does not have.
+    pub may_call_procedure: bool,
 }
 
 impl BodyTraits {
@@ -95,6 +99,9 @@ impl BodyTraits {
                             && !pieces.is(at + 1, TokenKind::LeftParen))
                 }),
             tables,
+            variables: &effects.variables | &called.uses.variables,
+            may_call_procedure: called.uses.needs_proxy
+                || (0..pieces.len()).any(|at| pieces.is_word(at, "CALL")),
         }
     }
 

@@ -103,7 +103,7 @@ pub fn reads_shared_state(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool 
     Pieces::of(sql, mode).is_ok_and(reads) || calls_stored_function(sql, mode, catalog)
 }
 
-fn calls_stored_function(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
+pub(super) fn calls_stored_function(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
     catalog.has_functions()
         && function_names::calls(sql, mode).iter().any(|it| catalog.has_function_named(&it.1.name))
 }

@@ -1,8 +1,9 @@
 //! Decides from the catalog which foreign keys and triggers of a write the servers can handle.
 
 use super::{
+    WritePlan,
     analysis::{Analysis, EVENTS, needs_column_list},
-    generated_values, local_parents, positions,
+    batching, generated_values, local_parents, positions,
 };
 use crate::{
     lexer::{Lexer, SqlMode, TokenKind},
@@ -23,12 +24,16 @@ pub(crate) fn of_write(
     written: &[Arc<TableName>],
     called: Option<&SideEffects>,
 ) -> Option<WriteEffects> {
-    let own = of_statement(sql, view, catalog, written);
+    let mut own = of_statement(sql, view, catalog, written);
+    if reads_earlier_rows(sql, view, catalog) {
+        own.get_or_insert_default().cannot_be_staged = true;
+    }
     let Some(called) = called.filter(|it| it.writes) else { return own };
     let mut all = of_program(&called.tables, catalog, view.sql_mode);
     if let Some(own) = own {
         all.fires_in_proxy |= own.fires_in_proxy || own.checks_in_proxy || own.needs_checks_off;
         all.cascades |= own.cascades;
+        all.cannot_be_staged |= own.cannot_be_staged;
         all.replaced = own.replaced;
         all.replaced_by_programs.extend(own.replaced_by_programs);
         all.related.extend(own.related);
@@ -36,6 +41,15 @@ pub(crate) fn of_write(
         all.colocated.extend(own.colocated);
     }
     Some(all)
+}
+
+/// Whether a write may have several rows, and its functions use what the earlier ones change.
+pub fn reads_earlier_rows(sql: &[u8], view: &SessionView<'_>, catalog: &Catalog) -> bool {
+    let is_one_row =
+        |it: WriteStatement| matches!(it.body, WriteBody::Insert(insert) if insert.rows.len() == 1);
+    batching::calls_stored_function(sql, view.sql_mode, catalog)
+        && !WriteStatement::of(sql, view, catalog).is_none_or(is_one_row)
+        && WritePlan::of(sql, view, catalog).is_some_and(|it| it.changed_state.is_some())
 }
 
 fn of_statement(

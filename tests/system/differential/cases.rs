@@ -50,6 +50,7 @@ const FILES: &[(&str, &str)] = &[
     ("procedures", include_str!("cases/procedures.sql")),
     ("triggers", include_str!("cases/triggers.sql")),
     ("batches", include_str!("cases/batches.sql")),
+    ("streaming", include_str!("cases/streaming.sql")),
     ("conversions", include_str!("cases/conversions.sql")),
     ("charsets", include_str!("cases/charsets.sql")),
     ("errors", include_str!("cases/errors.sql")),

@@ -2,7 +2,7 @@
 //! that decides whether a call happens is evaluated once and replaced by its value.
 
 use super::{Calls, Program, Step, Template};
-use crate::tokens::{follows_value, parenthesized};
+use crate::tokens::{AGGREGATES, follows_value, parenthesized};
 use shardline_router::{
     lexer::{TokenKind, Tokens},
     write_statement::Sql,
@@ -11,9 +11,6 @@ use std::{collections::BTreeSet, iter::successors, ops::Range};
 
 /// Maximum nesting of expressions, which bounds the recursion.
 const DEPTH_MAX: usize = 64;
-/// Functions over several rows. Window functions are recognized by OVER.
-const AGGREGATES: &str = "AVG BIT_AND BIT_OR BIT_XOR COUNT GROUP_CONCAT JSON_ARRAYAGG \
-    JSON_OBJECTAGG MAX MIN STD STDDEV STDDEV_POP STDDEV_SAMP SUM VARIANCE VAR_POP VAR_SAMP";
 /// The words after which a parenthesized query is a single value.
 const BEFORE_SCALAR: &str = "SELECT DO CASE WHEN THEN ELSE AND OR XOR NOT";
 

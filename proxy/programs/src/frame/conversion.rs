@@ -67,6 +67,18 @@ impl Conversion {
             statements.push(format!("SET SESSION sql_mode = {others}"));
         }
 
+        let head = format!("CREATE FUNCTION IF NOT EXISTS {function}");
+        let traits = "DETERMINISTIC NO SQL SQL SECURITY INVOKER";
+        if DataType::of(declared).encoded_members().is_some() {
+            // A server stores a function's signature in utf8mb3, and only its body as it is written.
+            let text = format!("LONGTEXT{}", declared.rsplit(')').next().unwrap_or_default());
+            statements.push(format!(
+                "{head}(given LONGTEXT CHARACTER SET utf8mb4) RETURNS {text} {traits} \
+                 BEGIN DECLARE v {declared}; SET v = given; RETURN v; END"
+            ));
+            return statements;
+        }
+
         let (parameter, body) = match self.parameter {
             Parameter::Declared => (declared.as_str(), "RETURN v".to_owned()),
             Parameter::Lenient => (DataType::of(declared).widest(), "RETURN v".to_owned()),
@@ -76,10 +88,7 @@ impl Conversion {
                 ("DECIMAL(16,6)", format!("BEGIN DECLARE t {declared}; {convert}; RETURN t; END"))
             }
         };
-        statements.push(format!(
-            "CREATE FUNCTION IF NOT EXISTS {function}(v {parameter}) RETURNS {declared} \
-             DETERMINISTIC NO SQL SQL SECURITY INVOKER {body}"
-        ));
+        statements.push(format!("{head}(v {parameter}) RETURNS {declared} {traits} {body}"));
         statements
     }
 }

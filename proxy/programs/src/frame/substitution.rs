@@ -56,11 +56,10 @@ impl Frame {
             else {
                 continue;
             };
-            if !text
-                .split(" CHARACTER SET ")
-                .next()
-                .is_some_and(|it| it.eq_ignore_ascii_case(&column.column_type))
-            {
+            let declared = text.split(" CHARACTER SET ").next().unwrap_or_default();
+            // The error value is the same in every ENUM.
+            let are_enums = value.is_error_value() && column.type_name() == "enum";
+            if !are_enums && !declared.eq_ignore_ascii_case(&column.column_type) {
                 continue;
             }
             copies.has_date |= value.is_invalid_date() && self.strings.is_mariadb;

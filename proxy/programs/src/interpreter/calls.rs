@@ -42,6 +42,28 @@ impl<H: Host> Interpreter<'_, H> {
         Ok(naming::replace_keeping_names(sql, self.mode(), program.result.edits(&slots)))
     }
 
+    /// Makes the calls that read tables, since a server would run their subqueries without locks for a
+    /// SELECT. Returns the query with their results; `None` if it stays as it is.
+    pub(super) async fn call_reading_functions(
+        &mut self,
+        sql: &[u8],
+        context: H::Context,
+    ) -> Result<Option<Vec<u8>>, StepError> {
+        let (mode, database) = (self.mode(), self.state().database());
+        let Some(program) = calls::reading_calls(sql, mode, database, &self.host.catalog()) else {
+            return Ok(None);
+        };
+        // The query itself reports a missing privilege, and can run what the proxy cannot interpret.
+        match self.result_conversions(&program, false).await {
+            Err(StepError::Raised(_)) => return Ok(None),
+            checked => drop(checked?),
+        }
+        if self.host.calls_built_in_namesake(sql).await? {
+            return Ok(None);
+        }
+        Ok(Some(self.call_once(sql, &program, context).await?))
+    }
+
     /// Checks the privileges for all calls, made or not, as a server does.
     async fn result_conversions(
         &mut self,

@@ -29,6 +29,14 @@ use std::{
 /// The longest pause after a failed attempt to create a conversion function.
 const CREATION_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+/// The declaration of a stored function.
+pub struct Signature {
+    /// Whether each parameter is a number.
+    pub are_numeric: Vec<bool>,
+    /// `DETERMINISTIC`.
+    pub is_deterministic: bool,
+}
+
 /// A procedure, and the settings it was created with.
 pub(super) struct ProcedureDefinition {
     pub(super) procedure: Arc<Procedure>,
@@ -71,7 +79,8 @@ impl ProcedureDefinition {
         let mode = host.variables().mode().changed_to(sql_mode).map_err(|error| {
             SqlError::not_supported(error.to_string(), "recreate it with a different sql_mode")
         })?;
-        let (mode, catalog) = (SqlMode { utf8: true, utf8_names: true, ..mode }, host.catalog());
+        let (mode, catalog) =
+            (SqlMode { utf8: true, utf8_names: true, ..mode }, host.catalog_of(text));
         let text = with_declared_types(text, mode, database, &catalog);
         let database = catalog.databases.get(database);
         Ok(Self {
@@ -92,7 +101,6 @@ pub(super) struct CallerContext {
     mode: SqlMode,
     database: Option<String>,
     text_collation: String,
-    program_mode: String,
     definer: Option<String>,
 }
 
@@ -161,6 +169,19 @@ impl<H: Host> Interpreter<'_, H> {
         Ok(row)
     }
 
+    /// Reads how a function is declared.
+    pub async fn signature(&mut self, function: &TableName) -> Result<Signature, StepError> {
+        let procedure = self.definition(Routine::Function, function).await?.procedure;
+        let parameters = procedure.variables.iter().take(procedure.parameters.len());
+        let row = self.definition_row(Routine::Function, function).await?;
+        let create = row.get(2).cloned().flatten().unwrap_or_default();
+        Ok(Signature {
+            are_numeric: parameters.map(|it| it.kind.is_numeric()).collect(),
+            // A server prints this line only for such a function.
+            is_deterministic: create.split(|it| *it == b'\n').any(|it| it == b"    DETERMINISTIC"),
+        })
+    }
+
     /// Converts a routine's text from the character set that it was created in.
     async fn definition_in_utf8(
         &mut self,
@@ -213,6 +234,7 @@ impl<H: Host> Interpreter<'_, H> {
             }
             Some(_) | None => create,
         };
+        let catalog = self.host.catalog_of(create.as_bytes());
         let create = with_declared_types(create.as_bytes(), mode, &name.database, &catalog);
         Ok(ProcedureDefinition {
             definer: clauses.account.is_some().then(|| clauses.or_default("")),
@@ -248,10 +270,6 @@ impl<H: Host> Interpreter<'_, H> {
             definer: self.host.set_definer(definer),
             mode: self.mode(),
             database: self.state().database().map(str::to_owned),
-            program_mode: std::mem::replace(
-                &mut self.host.programs_mut().sql_mode,
-                definition.sql_mode.clone(),
-            ),
             text_collation: std::mem::replace(
                 &mut self.host.programs_mut().text_collation,
                 definition.database_collation.clone(),
@@ -298,7 +316,6 @@ impl<H: Host> Interpreter<'_, H> {
         *self.host.variables_mut().mode_mut() = before.mode;
         self.host.set_definer(before.definer);
         self.host.programs_mut().text_collation = before.text_collation;
-        self.host.programs_mut().sql_mode = before.program_mode;
         self.state_mut().restore_variable("sql_mode", before.sql_mode);
     }
 }

@@ -5,7 +5,7 @@ use super::{Interpreter, with_subquery_locks};
 use crate::{
     Host, StepError,
     frame::{Conversion, Frame, Parameter},
-    value::{DataType, Instant, ResultFormat, TypedValue, Value},
+    value::{DataType, Instant, ResultFormat, TypedValue, Value, variable_type},
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
@@ -138,7 +138,7 @@ impl<H: Host> Interpreter<'_, H> {
         let query = as_query(expression, self.mode());
         let wanted = self.digits_for(kind, &query).await;
         let query = with_digits(&query, self.mode(), &[wanted]).unwrap_or(query);
-        with_subquery_locks(self.host, &query, async |host, sql| {
+        with_subquery_locks(self.host, (&query, whole), async |host, sql| {
             Interpreter::new(host).exact_value_for(sql, whole).await
         })
         .await
@@ -159,7 +159,7 @@ impl<H: Host> Interpreter<'_, H> {
 
     /// Returns the name of a function that converts its argument as storing it in the column does.
     pub async fn column_conversion(&self, column: &Column, ignores_errors: bool) -> String {
-        let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
+        let conversion = conversion_to(variable_type(column), self.sql_mode_literal());
         self.prepared_function(if ignores_errors { conversion.lenient() } else { conversion }).await
     }
 
@@ -170,7 +170,7 @@ impl<H: Host> Interpreter<'_, H> {
         column: &Column,
         ignores_errors: bool,
     ) -> Result<Value, StepError> {
-        let conversion = conversion_to(column.variable_type(), self.sql_mode_literal());
+        let conversion = conversion_to(variable_type(column), self.sql_mode_literal());
         let converted = self.convert_value(&conversion, &value.into(), ignores_errors).await;
         Ok(converted.map_err(|error| error.about(&column.name))?.for_mode(self.mode()))
     }
@@ -281,12 +281,23 @@ impl<H: Host> Interpreter<'_, H> {
             match target {
                 Target::User(name) => self.set_user(&name, &value)?,
                 Target::Local(variable) => {
-                    let stored = self.store(frame, variable, value, false).await;
-                    stored.inspect_err(|_| frame.fail_assignment(variable))?;
-                    frame.assigned.insert(variable);
+                    self.declare_field(frame, variable).await?;
+                    self.put_local(frame, variable, value).await?;
                 }
             }
         }
+        Ok(())
+    }
+
+    pub(super) async fn put_local(
+        &mut self,
+        frame: &mut Frame,
+        variable: usize,
+        value: TypedValue,
+    ) -> Result<(), StepError> {
+        let stored = self.store(frame, variable, value, false).await;
+        stored.inspect_err(|_| frame.fail_assignment(variable))?;
+        frame.assigned.insert(variable);
         Ok(())
     }
 

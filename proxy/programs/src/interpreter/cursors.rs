@@ -1,11 +1,12 @@
 //! OPEN and FETCH. A cursor's rows are read when it is opened.
 
 use super::{Interpreter, NO_DATA_TEXT};
-use crate::{Host, StepError, frame::Frame};
+use crate::{Host, StepError, frame::Frame, value::origin};
 use shardline_error::SqlError;
-use shardline_model::er;
-use shardline_router::procedure::{Instruction, Target};
-use shardline_wire::column::ColumnDefinition;
+use shardline_model::{catalog::Catalog, er};
+use shardline_router::procedure::{Instruction, VariableType};
+use shardline_wire::{column::ColumnDefinition, value::ColumnType};
+use std::sync::Arc;
 
 impl<H: Host> Interpreter<'_, H> {
     pub(super) async fn open_program_cursor(
@@ -28,6 +29,34 @@ impl<H: Host> Interpreter<'_, H> {
             frame.field_collations.insert(cursor, collations);
         }
         frame.cursors.insert(cursor, rows);
+        Ok(())
+    }
+
+    /// Gives a field of a cursor's record the type of its column, before it is assigned. A fetched value
+    /// has that type already.
+    pub(super) async fn declare_field(
+        &mut self,
+        frame: &mut Frame,
+        variable: usize,
+    ) -> Result<(), StepError> {
+        let procedure = frame.procedure.clone();
+        let is_untyped = procedure.variables[variable].kind == VariableType::Any;
+        let mut fields = procedure.record_fields.iter();
+        let Some(field) = fields.find(|it| it.variable == variable && is_untyped) else {
+            return Ok(());
+        };
+        let query = frame.written(&procedure.cursors[field.cursor], &self.host.catalog());
+        let columns = match frame.cursors.get(&field.cursor) {
+            Some(open) => open.columns.clone(),
+            None => Box::pin(self.host.describe(&query)).await.map_err(|it| self.raise(it))?,
+        };
+
+        let column =
+            columns.iter().find(|it| it.name.eq_ignore_ascii_case(field.column.as_bytes()));
+        let declared = column.and_then(|it| declared_type(it, &self.host.catalog_of(&query)));
+        if let Some(kind) = declared.as_deref().and_then(VariableType::parse) {
+            Arc::make_mut(&mut frame.procedure).variables[variable].kind = kind;
+        }
         Ok(())
     }
 
@@ -82,11 +111,37 @@ impl<H: Host> Interpreter<'_, H> {
         let mut collations = frame.field_collations.get(&cursor).into_iter().flatten();
         let cells = self.typed_row(&rows.columns, &row).into_iter();
         let cells = cells.map(|cell| cell.collated(collations.next().and_then(Option::as_deref)));
-        let fetched = into
-            .into_iter()
-            .zip(cells)
-            .filter_map(|(variable, cell)| Some((Target::Local(variable?), cell)));
-        let fetched = fetched.collect();
-        self.put(frame, fetched).await
+        let fetched =
+            into.into_iter().zip(cells).filter_map(|(variable, cell)| Some((variable?, cell)));
+        let fetched = Vec::from_iter(fetched);
+        for (variable, value) in fetched {
+            self.put_local(frame, variable, value).await?;
+        }
+        Ok(())
     }
+}
+
+/// Returns the data type of a result column; `None` for a computed string, whose metadata depends on the
+/// session's character set.
+fn declared_type(column: &ColumnDefinition, catalog: &Catalog) -> Option<String> {
+    if let Some((_, shown)) = origin(column, catalog) {
+        return Some(shown.variable_type());
+    }
+    let scale = u32::from(column.decimals);
+    let number = match column.kind {
+        ColumnType::Tiny | ColumnType::Short | ColumnType::Int24 | ColumnType::Long => "INT".into(),
+        ColumnType::LongLong => "BIGINT".into(),
+        ColumnType::NewDecimal => {
+            let signs = u32::from(scale > 0) + u32::from(!column.unsigned());
+            format!("DECIMAL({},{scale})", column.length.saturating_sub(signs).clamp(1, 65))
+        }
+        ColumnType::Double => "DOUBLE".into(),
+        ColumnType::Date => return Some("DATE".into()),
+        ColumnType::Time => return Some(format!("TIME({})", scale.min(6))),
+        ColumnType::DateTime | ColumnType::Timestamp => {
+            return Some(format!("DATETIME({})", scale.min(6)));
+        }
+        _ => return None,
+    };
+    Some(if column.unsigned() { format!("{number} UNSIGNED") } else { number })
 }

@@ -90,11 +90,13 @@ impl<H: Host> Interpreter<'_, H> {
 
         let columns = first.columns.iter().enumerate();
         let details = Vec::from_iter(columns.filter_map(|(at, it)| self.hidden_detail(at, it)));
-        for query in detailed_queries(sql, self.mode(), &first, &details) {
+        let queries = detailed_queries(sql, self.mode(), &first, &details);
+        let mut queries = queries.iter().peekable();
+        while let Some(query) = queries.next() {
             let diagnostics = self.host.diagnostics().clone();
-            let detailed = Box::pin(self.host.open_rows(&query, format, context)).await;
+            let detailed = Box::pin(self.host.open_rows(query, format, context)).await;
             *self.host.diagnostics() = diagnostics;
-            if !is_rewrite_error(&detailed) {
+            if !is_rewrite_error(&detailed) || queries.peek().is_none() {
                 return Ok(Pages { first: None, rest: detailed?, details, runs_once });
             }
         }

@@ -221,7 +221,7 @@ impl<H: Host> Interpreter<'_, H> {
         let before = self
             .enter_context(definition, name)
             .inspect_err(|_| self.host.programs_mut().nesting = outer)?;
-        let (affected, values) = (self.host.programs().affected, self.values());
+        let values = self.values();
         let counters = (values.last_insert_id, values.found_rows, values.row_count);
         frame.conversions =
             frame.procedure.variables.iter().map(|it| self.conversion(&it.kind)).collect();
@@ -234,7 +234,6 @@ impl<H: Host> Interpreter<'_, H> {
         let run = run.await;
         let values = self.values();
         (values.last_insert_id, values.found_rows, values.row_count) = counters;
-        self.host.programs_mut().affected = affected;
         self.host.programs_mut().nesting = outer;
         self.leave_context(before);
         run

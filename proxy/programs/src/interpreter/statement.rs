@@ -59,7 +59,9 @@ impl<H: Host> Interpreter<'_, H> {
         protocol: Protocol,
     ) -> Result<(), StepError> {
         let own = self.state().variable("sql_mode").cloned();
-        let names = &self.host.programs().sql_mode;
+        let current = self.host.query_any_shard(b"SELECT CAST(@@sql_mode AS BINARY) LIMIT 1").await;
+        let names = current.map_err(StepError::Ended)?.rows.concat().pop().flatten();
+        let names = String::from_utf8_lossy(names.as_deref().unwrap_or_default());
         let is_strict = |name: &&str| name.starts_with("STRICT_") || *name == "TRADITIONAL";
         let was_strict = names.split(',').any(|it| is_strict(&it));
         let mut modes = Vec::from_iter(names.split(',').filter(|it| !it.is_empty()));

@@ -1,6 +1,6 @@
 //! The character sets of results that a server has not converted.
 
-use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
 /// MariaDB numbers a NO PAD collation this much above its PAD SPACE counterpart.
 const NO_PAD_OFFSET: u16 = 1_024;
@@ -64,6 +64,22 @@ pub(super) fn of_name(name: &str) -> Option<&'static str> {
         .map(|(known, _)| *known)
         .chain(CONVERTIBLE)
         .find(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Returns the text of a string in a legacy character set. A server may map a few characters differently.
+pub(super) fn decode_roughly(charset: &str, bytes: &[u8]) -> Option<String> {
+    let label = match charset {
+        "cp932" => "sjis",
+        "ujis" | "eucjpms" => "euc-jp",
+        "euckr" => "euc-kr",
+        "koi8r" => "koi8-r",
+        "koi8u" => "koi8-u",
+        "latin7" => "iso-8859-13",
+        "macroman" => "macintosh",
+        "tis620" => "tis-620",
+        other => other,
+    };
+    Some(Encoding::for_label(label.as_bytes())?.decode_without_bom_handling(bytes).0.into_owned())
 }
 
 /// Returns a string in UTF-8, if a server converts that back to the same bytes.

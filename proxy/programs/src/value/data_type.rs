@@ -1,6 +1,8 @@
 //! The declared type of a column or variable, as far as it decides how a value is written.
 
 use super::Value;
+use data_encoding::HEXLOWER_PERMISSIVE;
+use shardline_model::catalog::Column;
 use shardline_router::lexer::{Lexer, SqlMode, TokenKind, literal::unquote};
 
 /// A type such as `float(7,2)` or `ENUM('a') CHARACTER SET latin1`.
@@ -44,6 +46,17 @@ const REALS: [&str; 3] = ["float", "double", "real"];
 const CHARS: [&str; 3] = ["varchar", "char", "character"];
 const TEXTS: [&str; 4] = ["tinytext", "text", "mediumtext", "longtext"];
 const BLOBS: [&str; 4] = ["tinyblob", "blob", "mediumblob", "longblob"];
+
+/// Follows the type of a column whose members were read from a server, so that a `?` in one is its own.
+pub const EXACT_MEMBERS: &str = " /* exact */";
+
+/// Like [`Column::variable_type`], also for a column with [`EXACT_MEMBERS`].
+pub fn variable_type(column: &Column) -> String {
+    match column.column_type.strip_suffix(EXACT_MEMBERS) {
+        Some(exact) => column.variable_type().replacen("longtext", exact, 1),
+        None => column.variable_type(),
+    }
+}
 
 impl<'t> DataType<'t> {
     /// Reads a declaration.
@@ -101,6 +114,13 @@ impl<'t> DataType<'t> {
             } else {
                 self.is_integer() && scale.is_none()
             }
+    }
+
+    /// Whether it is a `DECIMAL` that prints a number with more digits than its literal has.
+    pub fn pads(self, literal: &Value) -> bool {
+        let Value::Number(text) = literal else { return false };
+        let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        self.is_decimal() && digits < self.argument(1).unwrap_or(0)
     }
 
     /// Whether it is a character or binary string.
@@ -178,21 +198,60 @@ impl<'t> DataType<'t> {
         self.rest.split(['(', ')']).nth(1)?.split(',').nth(index)?.trim().parse().ok()
     }
 
+    /// Returns the literals of an `ENUM` or a `SET`, if one is in hexadecimal. No function can return
+    /// such a type.
+    pub(crate) fn encoded_members(self) -> Option<Vec<&'t [u8]>> {
+        let list = self.is_any(&["enum", "set"]).then_some(self.rest.as_bytes())?;
+        let tokens = Lexer::tokenize(list, SqlMode::default()).ok()?;
+        let members = tokens.iter().filter(|it| it.kind.is_literal()).map(|it| it.span.of(list));
+        tokens.iter().any(|it| it.kind == TokenKind::Hex).then(|| members.collect())
+    }
+
+    /// Turns the conversion of a value to this type into an operand for arithmetic.
+    pub fn operand(self, converted: Vec<u8>) -> Vec<u8> {
+        let Some(members) = self.encoded_members() else { return converted };
+        if self.is("enum") {
+            let list = members.join(&b',');
+            return [
+                b"IF(ISNULL(",
+                &converted[..],
+                b"),NULL,FIELD(",
+                &converted,
+                b",",
+                &list,
+                b"))",
+            ]
+            .concat();
+        }
+        let bit = |(at, member): (usize, &&[u8])| {
+            let end = format!(")>0)<<{at}");
+            [b"(FIND_IN_SET(", *member, b",", &converted, end.as_bytes()].concat()
+        };
+        [b"(", &Vec::from_iter(members.iter().enumerate().map(bit)).join(&b'|')[..], b")"].concat()
+    }
+
     /// Returns the number of an `ENUM` or `SET` value, if it is spelled as the server prints it.
-    pub(super) fn member_number(self, text: &str) -> Option<u64> {
+    pub(super) fn member_number(self, text: impl AsRef<[u8]>) -> Option<u64> {
         if !self.is_any(&["enum", "set"]) {
             return None;
         }
         let mode = SqlMode { utf8: true, ..SqlMode::default() };
         let tokens = Lexer::tokenize(self.rest.as_bytes(), mode).ok()?;
-        let strings = (0..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::String));
-        let mut members = strings.map(|at| unquote(tokens.text(at), mode)).zip(0_u32..);
-        let mut find = |wanted: &str| {
-            members.find(|(member, _)| **member == *wanted.as_bytes()).map(|(_, at)| at)
-        };
+        let members =
+            (0..tokens.len()).filter_map(|at| match (tokens.kind(at)?, tokens.text(at)) {
+                (TokenKind::String, quoted) => Some(unquote(quoted, mode)),
+                (TokenKind::Hex, [_, b'\'', digits @ .., b'\'']) => {
+                    Some(HEXLOWER_PERMISSIVE.decode(digits).unwrap_or_default().into())
+                }
+                _ => None,
+            });
+        let mut members = members.zip(0_u32..);
+        let mut find =
+            |wanted: &[u8]| members.find(|(member, _)| **member == *wanted).map(|(_, at)| at);
         if self.is("enum") {
-            return find(text).map(|at| u64::from(at) + 1);
+            return find(text.as_ref()).map(|at| u64::from(at) + 1);
         }
-        text.split_terminator(',').map(|member| 1_u64.checked_shl(find(member)?)).sum()
+        let names = text.as_ref().split(|it| *it == b',').filter(|_| !text.as_ref().is_empty());
+        names.map(|member| 1_u64.checked_shl(find(member)?)).sum()
     }
 }

@@ -310,6 +310,9 @@ impl TypedValue {
             (Storage::Timestamp, Value::Instant(it)) if !it.is_mariadb => {
                 return Some(self.literal.clone());
             }
+            (Number | Integer | Storage::Float, Value::Encoded { .. }) if self.is_member() => {
+                return Some(Value::Number(self.operand()));
+            }
             (Number | Integer | Storage::Float, Value::Binary(bytes)) => {
                 return Some(Value::Encoded { charset: "binary", bytes: bytes.clone() });
             }
@@ -555,6 +558,11 @@ fn string_origin<'c>(column: &ColumnDefinition, catalog: &'c Catalog) -> Option<
 
 /// Recognizes the types that a server prints as strings, but does not store as such.
 fn string_kind(declared: DataType<'_>, literal: &Value) -> Option<Kind> {
+    if let Value::Encoded { charset, bytes } = literal {
+        let number = declared.member_number(bytes);
+        let decoded = || declared.member_number(charset::decode_roughly(charset, bytes)?);
+        return number.or_else(decoded).map(Kind::Member);
+    }
     let Value::Text(text) = literal else { return None };
     if declared.is("uuid") {
         return HEXLOWER

@@ -15,7 +15,9 @@ use shardline_programs::{
     calls::{self, Evaluation},
     interpreter::{SubqueryReads, lacks_conversion},
 };
-use shardline_router::{lexer::Lexer, plan::TableName, side_effects};
+use shardline_router::{
+    lexer::Lexer, plan::TableName, side_effects, write_plan::effects::reads_earlier_rows,
+};
 use shardline_wire::{OkPacket, connection::Overflow};
 use std::sync::Arc;
 
@@ -72,7 +74,12 @@ impl Session {
         self.refuse_built_in_names(&sql, &catalog).await?;
         let (mode, context) = (self.exec.mode(), statement.context);
         let found = calls::evaluation(&sql, mode, self.exec.state().database(), &catalog);
-        match found.filter(|_| !context.is_write_step()).ok_or_else(|| error.clone())? {
+        let mut found = found.filter(|_| !context.is_write_step()).ok_or_else(|| error.clone())?;
+        if matches!(found, Evaluation::Once(_)) && reads_earlier_rows(&sql, &self.view(), &catalog)
+        {
+            found = Evaluation::InWrite;
+        }
+        match found {
             Evaluation::InWrite => {
                 Box::pin(self.fall_back_to_steps(statement, error, catalog)).await
             }

@@ -2,7 +2,7 @@
 //! cannot evaluate them, so they are planned as a query. Also `SET STATEMENT .. FOR`.
 
 use crate::{
-    execute::statement::Statement,
+    execute::{statement::Statement, statement_context::StatementContext},
     session::{Session, nested::inner},
 };
 use shardline_backend::state::SqlLiteral;
@@ -67,7 +67,9 @@ impl Session {
         let run = async |session: &mut Self, sql: &[u8]| {
             session.held(inner(sql, Protocol::Text), ANSWER_BYTES_MAX, Overflow::Drop).await
         };
-        let held = Box::pin(with_subquery_locks(self, sql.as_bytes(), run)).await;
+        let held =
+            Box::pin(with_subquery_locks(self, (sql.as_bytes(), StatementContext::default()), run))
+                .await;
         self.exec.observed.counts_as(&observed);
         self.exec.values_mut().found_rows = found_rows;
         held.map(drop).map_err(Failure::from)

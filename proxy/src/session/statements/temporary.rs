@@ -20,6 +20,7 @@ use shardline_model::{
     details::TableDetails,
     er,
     id::{ShardId, TableId},
+    sql::quote_identifier,
 };
 use shardline_results::answer::Protocol;
 use shardline_router::plan::{DdlKind, Filled, TableName, TemporaryTable};
@@ -156,7 +157,16 @@ impl Session {
     ) -> Result<(), Failure> {
         let home = self.exec.temporary_home().await?;
         let copy = full_name(&TableName { table: "_shardline_filled".into(), ..table.clone() });
-        let (name, list) = (full_name(table), names.join(","));
+        // The columns that only `head` has come first, and keep their ids and defaults.
+        let tables = &self.exec.temporary().tables;
+        let filled =
+            tables.iter().find(|it| it.database == table.database && it.name == table.table);
+        let columns = filled.map_or(&[][..], |it| &it.columns);
+        let list = match columns.iter().any(|it| it.generated || it.invisible) {
+            true => names.join(","),
+            false => Vec::from_iter(columns.iter().map(|it| quote_identifier(&it.name))).join(","),
+        };
+        let name = full_name(table);
         let diagnostics = self.exec.diagnostics.clone();
         let lifted = self.exec.variables.lift_limits();
         let made = async {

@@ -4,7 +4,7 @@ use super::{ProcedureParser, find};
 use crate::{
     lexer::TokenKind,
     plan::Refusal,
-    procedure::{Instruction, SqlTemplate, VariableType},
+    procedure::{Instruction, RecordField, SqlTemplate, VariableType},
 };
 use std::sync::Arc;
 
@@ -12,10 +12,11 @@ impl ProcedureParser<'_, '_> {
     /// Declares variables of the type at the cursor, and returns them, or the fields of each row.
     pub(super) fn declare_typed(&mut self, names: Vec<String>) -> Result<Vec<usize>, Refusal> {
         if self.cursor.accept("ROW TYPE OF") {
+            let cursor = self.opened().ok();
             self.until(&["DEFAULT"]);
             return Ok(names
                 .iter()
-                .flat_map(|name| self.declare_used_fields(name))
+                .flat_map(|name| self.declare_used_fields(name, cursor))
                 .map(|it| it.1)
                 .collect());
         }
@@ -50,7 +51,7 @@ impl ProcedureParser<'_, '_> {
     }
 
     /// Declares those fields of a cursor's row that the rest of the text names.
-    fn declare_used_fields(&mut self, row: &str) -> Vec<(String, usize)> {
+    fn declare_used_fields(&mut self, row: &str, cursor: Option<usize>) -> Vec<(String, usize)> {
         let (tokens, mut fields) = (self.cursor.tokens, Vec::<(String, usize)>::new());
         let end = (self.cursor.index..tokens.len()).scan(0_i32, |depth, at| {
             *depth += i32::from(tokens.is_keyword(at, "FOR") && tokens.is_keyword(at + 2, "IN"));
@@ -63,10 +64,10 @@ impl ProcedureParser<'_, '_> {
                 .identifier(at + 2)
                 .filter(|field| is_row && !fields.iter().any(|it| super::same(&it.0, field)));
             if let Some(field) = field {
-                fields.push((
-                    field.to_string(),
-                    self.declare(format!("{row}.{field}"), VariableType::Any),
-                ));
+                let variable = self.declare(format!("{row}.{field}"), VariableType::Any);
+                let anchor = |cursor| RecordField { variable, cursor, column: field.to_string() };
+                self.procedure.record_fields.extend(cursor.map(anchor));
+                fields.push((field.to_string(), variable));
             }
         }
         self.scopes
@@ -117,7 +118,7 @@ impl ProcedureParser<'_, '_> {
                     false => self.open_cursor()?,
                 };
                 cursors.push(cursor);
-                let into = self.declare_used_fields(&name);
+                let into = self.declare_used_fields(&name, Some(cursor));
                 self.looped(label, |reader| {
                     let fetch = reader.add(Instruction::FetchFields { cursor, into, end: None })?;
                     reader.for_body(fetch)?;

@@ -145,3 +145,25 @@ DELETE wide_copy FROM wide_copy JOIN digit ON digit.n < 2 WHERE id % 10 < 9;
 CREATE TRIGGER dropped AFTER DELETE ON wide FOR EACH ROW INSERT INTO wide_log VALUES (10000 + OLD.id, OLD.kind + 0);
 DELETE FROM wide;
 SELECT kind, COUNT(*), SUM(id) FROM wide_log GROUP BY kind ORDER BY kind;
+
+-- A row that two aliases reach gets both changes, and its triggers see the first.
+USE batches;
+CREATE TABLE party (id INT PRIMARY KEY, debit INT, credit INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE transfer (id INT PRIMARY KEY, payer INT, payee INT, amount INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE party_log (id INT, total_before INT, total_after INT) /*!999999 SHARD BY HASH (total_after) */;
+CREATE TRIGGER party_changed AFTER UPDATE ON party FOR EACH ROW INSERT INTO party_log VALUES (NEW.id, SIGN(OLD.debit + OLD.credit), SIGN(NEW.debit) + SIGN(NEW.credit));
+CREATE TRIGGER party_deleted AFTER DELETE ON party FOR EACH ROW INSERT INTO party_log VALUES (-OLD.id, 0, 0);
+INSERT INTO party VALUES (1, 0, 0), (2, 0, 0), (3, 0, 0), (4, 0, 0);
+INSERT INTO transfer VALUES (1, 1, 2, 10), (2, 2, 3, 5), (3, 3, 1, 7);
+UPDATE transfer JOIN party a ON a.id = payer JOIN party b ON b.id = payee SET a.debit = a.debit + amount, b.credit = b.credit + amount;
+SELECT * FROM party ORDER BY id;
+SELECT * FROM party_log ORDER BY id, total_after;
+
+-- RETURNING finds a row whose upsert has changed its keys, and omits one that IGNORE skips.
+CREATE TABLE party_card (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, party INT, FOREIGN KEY (party) REFERENCES party (id)) /*!999999 SHARD BY HASH (party) */;
+INSERT INTO party_card VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3);
+#! mariadb
+INSERT INTO party_card VALUES (1, 'a', 4), (12, 'b', 3), (4, 'd', 3) ON DUPLICATE KEY UPDATE id = VALUES(id), party = VALUES(party) RETURNING id, party;
+#! mariadb
+INSERT IGNORE INTO party_card VALUES (1, 'c', 4) ON DUPLICATE KEY UPDATE code = VALUES(code) RETURNING id, code;
+SELECT * FROM party_card ORDER BY id;

@@ -211,3 +211,75 @@ CREATE TABLE priced (id INT PRIMARY KEY, price DECIMAL(7,2), total DECIMAL(12,6)
 #! mariadb
 BEGIN NOT ATOMIC DECLARE x TYPE OF priced.price; SET x = 10 / 3; INSERT INTO priced VALUES (1, 0, x * 3); END;
 SELECT * FROM priced;
+
+-- Members that `information_schema` cannot print keep their numbers.
+SET sql_mode = DEFAULT;
+CREATE TABLE mood (id INT PRIMARY KEY, e ENUM('😀', 'why?', 'x😎', 'a\\b'), s SET('😀', 'x😎', 'q?'), l ENUM('¿qué?', 'b') CHARSET latin1) CHARSET utf8mb4 /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE mood_log (id INT, e INT, s INT, shown VARCHAR(30)) CHARSET utf8mb4 /*!999999 SHARD BY HASH (e) */;
+CREATE TRIGGER mood_added BEFORE INSERT ON mood FOR EACH ROW INSERT INTO mood_log VALUES (NEW.id, NEW.e + 0, NEW.s + 0, CONCAT(NEW.e, NEW.l + 0));
+CREATE TRIGGER mood_changed BEFORE UPDATE ON mood FOR EACH ROW BEGIN SET NEW.e = OLD.e + 1; INSERT INTO mood_log VALUES (-NEW.id, NEW.e + 0, NEW.s + 0, NEW.e); END;
+INSERT INTO mood VALUES (1, 'x😎', 'q?,😀', 1), (2, 'WHY?', 2, '¿QUÉ?');
+#! error 1265
+INSERT INTO mood VALUES (3, 'none', '', 'b');
+INSERT IGNORE INTO mood VALUES (4, 'none', 'none', 'b');
+INSERT INTO mood VALUES (1, 'why?', 'q?', 1) ON DUPLICATE KEY UPDATE s = VALUES(e) + VALUES(s) + VALUES(l);
+SELECT id, e + 0, s + 0, l FROM mood ORDER BY id;
+SELECT * FROM mood_log ORDER BY id, e;
+
+-- So do those in a legacy character set.
+CREATE TABLE person (id INT PRIMARY KEY, sex ENUM('男', '女') CHARSET gbk, days SET('пн', 'вт') CHARSET cp1251) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER person_added AFTER INSERT ON person FOR EACH ROW INSERT INTO mood_log VALUES (NEW.id, NEW.sex, NEW.days + 0, NEW.sex);
+INSERT INTO person VALUES (11, '女', 'вт,пн'), (12, 1, '');
+INSERT INTO mood_log SELECT id + 10, sex, days, days FROM person;
+SELECT * FROM mood_log WHERE id > 10 ORDER BY id;
+
+-- A foreign key compares the numbers of members.
+CREATE TABLE grade (e ENUM('a', 'b', 'c') PRIMARY KEY, n INT);
+CREATE TABLE graded (id INT PRIMARY KEY, e ENUM('c', 'b', 'x', 'a'), FOREIGN KEY (e) REFERENCES grade (e) ON UPDATE CASCADE ON DELETE CASCADE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO grade VALUES ('a', 1), ('b', 2);
+INSERT INTO graded VALUES (1, 'c'), (2, 'b');
+#! error 1452
+INSERT INTO graded VALUES (3, 'a');
+UPDATE grade SET e = 'c' WHERE n = 1;
+SELECT * FROM graded ORDER BY id;
+DELETE FROM grade WHERE n = 1;
+SELECT * FROM graded ORDER BY id;
+
+-- A default reads a NOT NULL column that a trigger has yet to fill as its implicit default.
+CREATE TABLE derived (id INT PRIMARY KEY, a INT NOT NULL, b INT DEFAULT (a + 1)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER deriving BEFORE INSERT ON derived FOR EACH ROW SET NEW.a = 7, @derived = NEW.b;
+#! mariadb
+INSERT INTO derived (id, a) VALUES (1, NULL);
+#! mariadb
+INSERT INTO derived VALUES (2, NULL, DEFAULT), (3, NULL, a + 1);
+#! mariadb
+INSERT INTO derived (id) VALUES (4);
+SELECT * FROM derived ORDER BY id;
+
+-- Variables have the types of a temporary table's columns, and records those of their cursor's.
+CREATE TABLE quoted_price (id INT PRIMARY KEY, price DECIMAL(9,2)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO quoted_price VALUES (1, 10.01), (2, 20.02);
+CREATE TEMPORARY TABLE coarse (price DECIMAL(5,1));
+#! mariadb
+CREATE PROCEDURE anchoring() BEGIN DECLARE v TYPE OF coarse.price DEFAULT 1.26; DECLARE c CURSOR FOR SELECT price, price * 2 twice FROM quoted_price; BEGIN DECLARE r ROW TYPE OF c; SET r.price = 1.005, r.twice = 2 / 3; SELECT CONCAT_WS(' ', v, r.price, r.twice) shown; END; FOR r IN (SELECT price FROM quoted_price ORDER BY id) DO SET r.price = r.price * 1.005; SELECT CONCAT(r.price) shown; END FOR; END;
+#! mariadb
+CALL anchoring();
+
+-- A trigger reads a stored zero date in any mode, and the scale of a row that IGNORE skips.
+CREATE TABLE dated (id INT PRIMARY KEY, price INT, amount DECIMAL(8,2), day DATE, FOREIGN KEY (price) REFERENCES quoted_price (id)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER dated_changing BEFORE UPDATE ON dated FOR EACH ROW INSERT INTO mood_log VALUES (100, 1, 0, NEW.day);
+CREATE TRIGGER dated_changed AFTER UPDATE ON dated FOR EACH ROW INSERT INTO mood_log VALUES (100, 2, 0, CONCAT(NEW.amount));
+INSERT IGNORE INTO dated VALUES (1, 1, 1, '0000-00-00');
+SET sql_mode = 'TRADITIONAL';
+#! mariadb
+UPDATE dated SET amount = 2;
+SET sql_mode = DEFAULT;
+#! mariadb
+UPDATE IGNORE dated SET amount = 3, price = 99;
+SELECT * FROM mood_log WHERE id = 100 ORDER BY e, shown;
+
+-- The first failing row gives the error, and REPLACE checks its values before it deletes.
+#! error 1062
+INSERT INTO dated VALUES (2, 1, 1, NULL), (3, 1, 1, NULL), (4, 1, 1, NULL), (1, 1, 1, NULL), (5, 1, 1e9, NULL), (6, 1, 1e9, NULL), (7, 1, 1e9, NULL);
+#! error 1264
+REPLACE INTO quoted_price VALUES (1, 1e9);

@@ -44,3 +44,26 @@ CREATE TRIGGER trg_trimmed BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail 
 CREATE TRIGGER trg_lowered BEFORE INSERT ON trg_twice FOR EACH ROW SET NEW.mail = LOWER(NEW.mail);
 INSERT INTO trg_twice VALUES (1, ' Mixed ');
 SELECT id, HEX(mail) FROM trg_twice;
+
+-- A row that references itself cannot change its key.
+CREATE TABLE trg_root (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES trg_root (id) ON UPDATE CASCADE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO trg_root VALUES (1, 1), (2, NULL), (3, NULL);
+#! error 1451
+UPDATE trg_root SET id = 50, parent = 50 WHERE id = 1;
+#! error 1451
+UPDATE trg_root SET id = 50, parent = NULL WHERE id = 1;
+#! error 1452
+UPDATE trg_root SET id = 50, parent = 2 WHERE id = 2;
+UPDATE trg_root SET id = 50, parent = 50 WHERE id = 3;
+SELECT * FROM trg_root ORDER BY id;
+
+-- A trigger's handler does not catch the statement's time limit.
+CREATE TRIGGER trg_sleeping AFTER INSERT ON trg_root FOR EACH ROW BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION SET @trg_caught = 1; SELECT COUNT(*) INTO @trg_slept FROM trg_twice WHERE SLEEP(60) = 0; END;
+#! mariadb
+SET max_statement_time = 1;
+#! mariadb
+#! error 1969
+INSERT INTO trg_root VALUES (4, NULL);
+#! mariadb
+SET max_statement_time = DEFAULT;
+SELECT COUNT(*), @trg_caught IS NULL FROM trg_root;

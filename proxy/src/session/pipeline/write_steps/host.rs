@@ -25,7 +25,7 @@ use shardline_model::{
 };
 use shardline_programs::{
     StepError,
-    interpreter::Pages,
+    interpreter::{Pages, Signature, with_subquery_locks},
     trigger::{Argument, TriggerProgram},
     value::{ResultFormat, TypedValue, Value},
 };
@@ -73,23 +73,22 @@ impl<'s> SessionHost<'s> {
     pub(super) fn finish(self) -> PendingResponse {
         self.response
     }
+}
 
-    async fn read(
-        &mut self,
-        sql: &[u8],
-        format: ResultFormat,
-    ) -> Result<Vec<Vec<TypedValue>>, StepError> {
-        let result = self.session.interpreter().read_typed(sql, format, query_context()).await?;
-        let interpreter = self.session.interpreter();
-        let rows =
-            result.rows.iter().map(|row| interpreter.typed_row(&result.columns, row)).collect();
-        Ok(self.for_mode(rows))
-    }
+async fn read(
+    session: &mut Session,
+    sql: &[u8],
+    format: ResultFormat,
+) -> Result<Vec<Vec<TypedValue>>, StepError> {
+    let result = session.interpreter().read_typed(sql, format, query_context()).await?;
+    let interpreter = session.interpreter();
+    let rows = result.rows.iter().map(|row| interpreter.typed_row(&result.columns, row)).collect();
+    Ok(for_mode(session, rows))
+}
 
-    fn for_mode(&self, rows: Vec<Vec<TypedValue>>) -> Vec<Vec<TypedValue>> {
-        let mode = self.session.exec.mode();
-        rows.into_iter().map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
-    }
+fn for_mode(session: &Session, rows: Vec<Vec<TypedValue>>) -> Vec<Vec<TypedValue>> {
+    let mode = session.exec.mode();
+    rows.into_iter().map(|row| row.into_iter().map(|it| it.for_mode(mode)).collect()).collect()
 }
 
 /// The privileges of the client's statement are checked, and constraints need none.
@@ -109,7 +108,7 @@ impl Host for SessionHost<'_> {
     }
 
     async fn query(&mut self, sql: &[u8]) -> Result<Vec<Vec<Value>>, Self::Failure> {
-        let rows = self.read(sql, ResultFormat::default()).await?.into_iter();
+        let rows = read(self.session, sql, ResultFormat::default()).await?.into_iter();
         Ok(rows.map(|row| row.into_iter().map(TypedValue::into_literal).collect()).collect())
     }
 
@@ -120,12 +119,15 @@ impl Host for SessionHost<'_> {
     async fn next_rows(&mut self, rows: &mut Pages) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
         let page = Box::pin(self.session.interpreter().next_page(rows)).await?;
         let rows = Box::pin(self.session.interpreter().described_rows(&page)).await?;
-        Ok(self.for_mode(rows))
+        Ok(for_mode(self.session, rows))
     }
 
     async fn query_exactly(&mut self, sql: &[u8]) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
-        let format = self.session.interpreter().exact_format(sql);
-        Box::pin(self.read(sql, format)).await
+        let run = async |session: &mut Session, sql: &[u8]| {
+            let format = session.interpreter().exact_format(sql);
+            read(session, sql, format).await
+        };
+        Box::pin(with_subquery_locks(self.session, (sql, query_context()), run)).await
     }
 
     async fn is_strict(&mut self) -> Result<bool, Self::Failure> {
@@ -250,6 +252,10 @@ impl Host for SessionHost<'_> {
 
     async fn is_document(&mut self, table: &Table, column: &Column) -> Result<bool, StepError> {
         Box::pin(self.session.interpreter().is_document(table, column)).await
+    }
+
+    async fn signature(&mut self, function: &TableName) -> Result<Signature, StepError> {
+        Box::pin(self.session.interpreter().signature(function)).await
     }
 
     async fn convert(

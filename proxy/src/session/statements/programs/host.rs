@@ -6,6 +6,7 @@ use crate::{
 };
 use shardline_backend::{TextResult, variables::Variables};
 use shardline_base::chain;
+use shardline_ddl::shard::built_in_functions;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Catalog, definer::Definer, id::ShardId};
 use shardline_programs::{
@@ -51,6 +52,10 @@ impl Host for Session {
 
     fn catalog(&self) -> Arc<Catalog> {
         self.exec.catalog()
+    }
+
+    fn catalog_of(&self, sql: &[u8]) -> Arc<Catalog> {
+        self.exec.catalog_of(sql)
     }
 
     fn status(&self) -> SessionStatus {
@@ -114,8 +119,15 @@ impl Host for Session {
         self.query_one_of(&shards, sql).await
     }
 
+    async fn calls_built_in_namesake(&self, sql: &[u8]) -> Result<bool, SqlError> {
+        let Some(database) = self.exec.state().database() else { return Ok(false) };
+        let calls =
+            built_in_functions::resolve(&self.exec.shared.ddl, sql, self.exec.mode(), database);
+        Ok(!calls.await?.built_in.is_empty())
+    }
+
     async fn describe(&mut self, sql: &[u8]) -> Result<Vec<ColumnDefinition>, Failure> {
-        Ok(self.prepare_on_shard(sql, &self.exec.catalog()).await?.columns.to_vec())
+        Ok(self.prepare_on_shard(sql, &self.exec.catalog_of(sql)).await?.columns.to_vec())
     }
 
     async fn create_functions(&self, shard: ShardId, all: &[Conversion]) -> Result<(), SqlError> {

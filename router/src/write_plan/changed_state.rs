@@ -1,0 +1,136 @@
+//! The tables and variables that a write changes for each row, and that its own expressions may use.
+//! `INSERT .. SELECT balance()` sees what the triggers of its earlier rows have done to that balance.
+
+use super::{TableChange, WritePlan};
+use crate::{
+    call_dependencies::{self, CallDependencies},
+    lexer::{Lexer, TokenKind, Tokens},
+    plan::TableName,
+    trigger::BodyTraits,
+    view::SessionView,
+};
+use shardline_model::{catalog::Catalog, details::RowEvent, id::TableId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What may differ from one row of a write to the next.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ChangedState {
+    /// The session's database.
+    database: Option<String>,
+    /// Whether each table that the steps use is written.
+    tables: BTreeMap<TableId, bool>,
+    /// For an UPDATE that changes nothing else, the columns that it may change, in lowercase.
+    columns: Option<BTreeSet<String>>,
+    /// The user variables that its triggers name, as [`variable_name`] returns them.
+    variables: BTreeSet<String>,
+    /// Whether a trigger may call a procedure, which can change anything.
+    is_incomplete: bool,
+}
+
+impl ChangedState {
+    /// Returns `None` unless the statement `sql` may use what its plan changes.
+    pub(super) fn of(
+        plan: &WritePlan,
+        sql: &[u8],
+        view: &SessionView<'_>,
+        catalog: &Catalog,
+    ) -> Option<Self> {
+        let mut state = Self {
+            database: view.database.map(str::to_owned),
+            tables: plan.tables.iter().map(|(id, it)| (*id, it.is_written)).collect(),
+            columns: assigned_columns(&plan.changes),
+            ..Self::default()
+        };
+        // If the rows may pass in batches, nothing assigns a variable.
+        let written = plan.tables.values().filter(|it| it.is_written && plan.ordering.is_some());
+        for table in written.map(|it| &it.table) {
+            for trigger in table.triggers() {
+                let mode = view.sql_mode.changed_to(&trigger.sql_mode).unwrap_or(view.sql_mode);
+                let body = BodyTraits::of(&trigger.body, mode, &table.database, catalog);
+                state.variables.extend(body.variables.iter().map(|it| variable_name(it)));
+                state.is_incomplete |= body.may_call_procedure;
+            }
+        }
+
+        let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
+        let is_used = |at: usize| {
+            state.may_change_variable(&tokens, at)
+                || state.affected_function(&tokens, at, catalog).is_some()
+        };
+        (0..tokens.len()).any(is_used).then_some(state)
+    }
+
+    /// The database of the statement's unqualified names.
+    pub fn database(&self) -> Option<&str> {
+        self.database.as_deref()
+    }
+
+    /// Whether the token at `at` is a user variable that a trigger names.
+    pub fn has_variable(&self, tokens: &Tokens<'_>, at: usize) -> bool {
+        tokens.kind(at) == Some(TokenKind::UserVariable)
+            && self.variables.contains(&variable_name(&String::from_utf8_lossy(tokens.text(at))))
+    }
+
+    /// The same, or one that a trigger's procedure could use.
+    pub fn may_change_variable(&self, tokens: &Tokens<'_>, at: usize) -> bool {
+        self.has_variable(tokens, at)
+            || (self.is_incomplete && tokens.kind(at) == Some(TokenKind::UserVariable))
+    }
+
+    /// Returns the stored function whose name ends at the token `at`.
+    pub fn function(&self, tokens: &Tokens<'_>, at: usize, catalog: &Catalog) -> Option<TableName> {
+        let is_other_name = |first: usize| tokens.is_keyword(first.wrapping_sub(1), "INTO");
+        if tokens.kind(at + 1) != Some(TokenKind::LeftParen) || is_other_name(at) {
+            return None;
+        }
+        let database = match tokens.kind(at.wrapping_sub(1)) {
+            Some(TokenKind::Dot) => tokens.identifier(at.wrapping_sub(2))?.into_owned(),
+            _ => self.database.clone()?,
+        };
+        let table = tokens.identifier(at)?.into_owned();
+        catalog.function(&database, &table).map(|_| TableName { database, table })
+    }
+
+    /// The same, if its calls and the steps may affect each other.
+    pub fn affected_function(
+        &self,
+        tokens: &Tokens<'_>,
+        at: usize,
+        catalog: &Catalog,
+    ) -> Option<TableName> {
+        self.function(tokens, at, catalog).filter(|TableName { database, table }| {
+            self.overlaps(&call_dependencies::of_function(
+                (database.clone(), table.clone()),
+                catalog,
+            ))
+        })
+    }
+
+    fn overlaps(&self, CallDependencies { uses, tables, .. }: &CallDependencies) -> bool {
+        let reads_columns = uses.all_columns
+            || self.columns.as_ref().is_none_or(|it| !it.is_disjoint(&uses.columns));
+        let conflicts = |is_written: &bool| uses.writes || (*is_written && reads_columns);
+        let has_state = !tables.is_empty() || !uses.variables.is_empty() || uses.needs_proxy;
+        tables.iter().filter_map(|it| self.tables.get(&it.id)).any(conflicts)
+            || uses.variables.iter().any(|it| self.variables.contains(&variable_name(it)))
+            || (self.is_incomplete && has_state)
+    }
+}
+
+/// Returns the name of a user variable without its sign and quotes, in lowercase.
+fn variable_name(written: &str) -> String {
+    written.strip_prefix('@').unwrap_or(written).trim_matches(['`', '\'', '"']).to_lowercase()
+}
+
+fn assigned_columns(changes: &[TableChange]) -> Option<BTreeSet<String>> {
+    let [change] = changes else { return None };
+    let has_others = change.triggers().next().is_some() || change.actions().next().is_some();
+    if change.event != RowEvent::Update || has_others {
+        return None;
+    }
+    let columns = change.table.columns.iter().enumerate().filter(|(at, it)| {
+        let may_have_clock = ["datetime", "timestamp"].contains(&it.type_name());
+        change.columns.contains(at) || it.generated || may_have_clock
+    });
+    Some(columns.map(|(_, it)| it.name.to_lowercase()).collect())
+}
