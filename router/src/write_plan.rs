@@ -142,7 +142,7 @@ impl WritePlan {
             changes,
             changed_state: None,
         };
-        plan.changed_state = ChangedState::of(&plan, sql, view, catalog);
+        plan.changed_state = ChangedState::of(&plan, &statement, sql, view, catalog);
         if plan.changed_state.is_some() {
             plan.ordering.get_or_insert(Ordering::StoredFunction);
         }

@@ -327,6 +327,7 @@ async fn subqueries_of_expressions_lock_as_on_one_server() -> Result<()> {
             "CREATE FUNCTION f() RETURNS INT READS SQL DATA BEGIN SET @n = {state}; RETURN 1; END"
         ),
         &format!("CREATE FUNCTION reader() RETURNS INT READS SQL DATA RETURN {state}"),
+        "CREATE FUNCTION writer() RETURNS INT READS SQL DATA BEGIN DELETE FROM log; RETURN 1; END",
         "CREATE TABLE shown (id INT PRIMARY KEY, n INT) SHARD BY HASH (id)",
         "CREATE TRIGGER shows BEFORE INSERT ON shown FOR EACH ROW SET @n = NEW.n",
     ];
@@ -342,6 +343,8 @@ async fn subqueries_of_expressions_lock_as_on_one_server() -> Result<()> {
         ("SET @m = reader()", true),
         ("INSERT INTO shown VALUES (1, reader())", true),
         (&format!("INSERT INTO shown VALUES (1, {state})"), true),
+        ("SET @m = writer(), @n = reader()", true),
+        ("UPDATE jobs SET state = reader() - writer() WHERE id = 2", true),
         ("SELECT f()", false),
         ("SELECT reader()", false),
         ("CALL selects()", false),

@@ -131,7 +131,7 @@ pub fn has_calls(sql: &[u8], mode: SqlMode, database: Option<&str>, catalog: &Ca
     Lexer::tokenize(sql, mode).is_ok_and(|it| !find_calls(&it, database, is_wanted).is_empty())
 }
 
-/// Plans the calls of functions that read tables, in a query that has no side effects and no FROM clause.
+/// Plans the calls of a query without a FROM clause, if one of them only reads tables.
 pub(crate) fn reading_calls(
     sql: &[u8],
     mode: SqlMode,
@@ -139,10 +139,14 @@ pub(crate) fn reading_calls(
     catalog: &Catalog,
 ) -> Option<Program> {
     let tokens = catalog.has_functions().then(|| Lexer::tokenize(sql, mode))?.ok()?;
-    let calls = find_calls(&tokens, database, |name| side_effects::reads_tables(name, catalog));
+    let has_effects = |name: &TableName| side_effects::has_any(name, catalog);
+    let calls = find_calls(&tokens, database, |it| {
+        side_effects::reads_tables(it, catalog) || has_effects(it)
+    });
+    calls.values().find(|it| !has_effects(it))?;
     match plan(&tokens, &calls, catalog)? {
-        Evaluation::Once(program) if !has_calls(sql, mode, database, catalog) => Some(program),
-        Evaluation::Once(_) | Evaluation::PerRow(_) | Evaluation::InWrite => None,
+        Evaluation::Once(program) => Some(program),
+        Evaluation::PerRow(_) | Evaluation::InWrite => None,
     }
 }
 

@@ -7,7 +7,6 @@ mod substitution;
 
 pub use conversion::{Conversion, Parameter};
 pub use strings::StringSettings;
-pub(crate) use substitution::InvalidCopies;
 
 use crate::value::{TypedValue, Value};
 use shardline_backend::TextResult;

@@ -8,6 +8,7 @@ mod convert;
 mod cursors;
 mod details;
 mod inline;
+mod invalid_copies;
 mod queries;
 mod statement;
 mod subqueries;
@@ -15,6 +16,7 @@ mod subqueries;
 pub use context::Signature;
 pub use convert::{Cell, as_query, lacks_conversion};
 pub use details::Pages;
+pub use invalid_copies::InvalidCopies;
 pub use queries::calculates_found_rows;
 pub use subqueries::{SubqueryReads, with_subquery_locks};
 
@@ -269,6 +271,9 @@ impl<'h, H: Host> Interpreter<'h, H> {
         }
         let query = with_digits(&query, self.mode(), &wanted).unwrap_or(query);
         let mut rows = self.exact_rows(&query).await?;
+        if into.iter().all(|it| matches!(it, Target::Local(_))) && !rows.rows.is_empty() {
+            self.check_strict_items(&query).await?;
+        }
         if rows.columns.len() != into.len() {
             let text = "The used SELECT statements have a different number of columns";
             return Err(SqlError::of_program(1222, b"21000", text).into());

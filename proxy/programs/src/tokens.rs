@@ -67,3 +67,21 @@ pub fn column_names(tokens: &Tokens<'_>, catalog: &Catalog) -> BTreeSet<String> 
     }
     names
 }
+
+/// Returns a query whose select list has only the aggregates of the given one; `None` without a FROM clause.
+pub(crate) fn without_items(query: &[u8], mode: SqlMode) -> Option<Sql> {
+    let tokens = Lexer::tokenize(query, mode).ok()?;
+    let start = |at: usize| tokens.get(at).map_or(query.len(), |it| it.span.range().start);
+    let (mut sql, mut at, mut depth) = (b"SELECT 1".to_vec(), 0, 0_i32);
+    while depth > 0 || !tokens.is_keyword(at, "FROM") {
+        let opens = tokens.kind(at + 1) == Some(TokenKind::LeftParen);
+        if opens && AGGREGATES.split_whitespace().any(|it| tokens.is_keyword(at, it)) {
+            let end = at + 1 + parenthesized(&tokens, at + 1);
+            sql.extend([b",", &query[start(at)..start(end)]].concat());
+        }
+        depth += i32::from(tokens.kind(at)? == TokenKind::LeftParen);
+        depth -= i32::from(tokens.kind(at)? == TokenKind::RightParen);
+        at += 1;
+    }
+    Some([&sql[..], b" ", &query[start(at)..]].concat())
+}

@@ -12,6 +12,7 @@ use shardline_model::{
     details::{ReferentialAction, RowEvent},
     sql::quote_identifier,
 };
+use shardline_programs::interpreter::InvalidCopies;
 use shardline_router::side_effects;
 use shardline_router::write_plan::effects::is_checked_in_order;
 use shardline_router::write_statement::{Change, Sql, Target};
@@ -131,11 +132,14 @@ impl<'a> LockedRow<'a> {
         info: &TableInfo,
         own: &'a Assignments,
         values: &mut impl Iterator<Item = TypedValue>,
+        copies: &mut InvalidCopies,
     ) -> Option<Self> {
         let old = info.row(&mut values.by_ref().map(TypedValue::into_literal));
         let mut assignments = Cow::Borrowed(&own[..]);
         for (number, (at, _)) in own.iter().enumerate().filter(|it| is_evaluated(change, &it.1.1)) {
-            let value = values.next().map(|it| it.assigned_to(&info.table.columns[*at]));
+            let column = &info.table.columns[*at];
+            let value =
+                values.next().inspect(|it| copies.add(column, it)).map(|it| it.assigned_to(column));
             assignments.to_mut()[number].1 = value.unwrap_or(Value::Null).into();
         }
         let is_real = info.locator.iter().any(|at| old[*at] != Some(Value::Null));
@@ -234,7 +238,8 @@ impl<H: Host> Run<'_, H> {
             for values in page {
                 let mut values = values.into_iter();
                 for (((info, own), found), seen) in targets.iter().zip(&mut found).zip(&mut seen) {
-                    let row = LockedRow::read(change, info, own, &mut values);
+                    let row =
+                        LockedRow::read(change, info, own, &mut values, self.host.invalid_copies());
                     found.extend(row.filter(|it| it.is_first(change, info, seen)));
                 }
             }

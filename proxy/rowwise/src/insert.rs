@@ -411,8 +411,8 @@ impl<H: Host> Run<'_, H> {
                 return Err(info.key_taken_by_copy().into());
             }
             let Some((outcome, Some(mut new))) = self.end_row(done, true).await? else { break };
-            self.return_row(info, Some(&new)).await?;
             self.fire(info, (false, RowEvent::Insert), &Row::new(), &mut new).await?;
+            self.return_row(info, Some(&new)).await?;
             let outcome =
                 Outcome { affected: 1 + replaced, counts: Some((1, replaced)), ..outcome };
             return Ok((outcome, self.generates_id(info, row)));

@@ -40,6 +40,9 @@ impl<H: Host> Run<'_, H> {
                 }
 
                 let bound = has_inputs.then(|| inputs.bind_upsert(insert));
+                for (at, value) in rows.iter().flat_map(|row| insert.columns.iter().zip(row)) {
+                    self.host.invalid_copies().add(&insert.table.columns[*at], value);
+                }
                 let rows = rows.iter_mut().map(|row| row.drain(..));
                 let mut rows = new_rows(insert, rows, |it, column| it.assigned_to(column).into())?;
                 for (at, item) in &items {

@@ -41,7 +41,7 @@ use shardline_model::{
     id::TableId,
 };
 use shardline_programs::{
-    interpreter::Signature,
+    interpreter::{InvalidCopies, Signature},
     trigger::{Argument, TriggerProgram},
     value::{DataType, TypedValue, Value},
 };
@@ -120,6 +120,9 @@ pub trait Host {
 
     /// Whether a rollback is known to undo the changes of a table.
     async fn can_roll_back(&mut self, table: &Table) -> bool;
+
+    /// The invalid values that [`Self::write`] accepts, because the statement copies them.
+    fn invalid_copies(&mut self) -> &mut InvalidCopies;
 
     /// The distance between the AUTO_INCREMENT values that the proxy generates for one statement.
     fn id_step(&self) -> u64;
@@ -318,8 +321,11 @@ impl<'r, H: Host> Run<'r, H> {
             self.has_run_program = true;
             let results = self.host.fire(&info.table, trigger, program, arguments).await?;
             for (variable, value) in program.variables.iter().zip(results) {
-                if value.is_some() && variable.is_new {
-                    new[variable.column] = value.map(|it| it.for_mode(self.settings.mode));
+                if let Some(value) = value.filter(|_| variable.is_new) {
+                    let column = &info.table.columns[variable.column];
+                    let typed = TypedValue::of_column(value.clone(), column, true);
+                    self.host.invalid_copies().add(column, &typed);
+                    new[variable.column] = Some(value.for_mode(self.settings.mode));
                     if !assigned.contains(&variable.column) {
                         assigned.push(variable.column);
                     }
@@ -331,22 +337,25 @@ impl<'r, H: Host> Run<'r, H> {
 
     /// Returns the values of a trigger's `OLD` and `NEW` columns.
     fn arguments(
-        &self,
+        &mut self,
         info: &TableInfo,
         trigger: &Trigger,
         program: &TriggerProgram,
         old: &[Option<Value>],
         new: &[Option<Value>],
     ) -> Vec<Argument> {
+        let copies = self.host.invalid_copies();
         let arguments = program.variables.iter().map(|variable| {
             let row = if variable.is_new { new } else { old };
             let value = row.get(variable.column).cloned().flatten().unwrap_or(Value::Null);
+            let column = &info.table.columns[variable.column];
             // Before a row is stored, its values may not have their columns' types yet.
             let is_kept = old.get(variable.column).is_some_and(|it| it.as_ref() == Some(&value));
             let is_written = !trigger.is_before
                 && info.has_primary_key()
-                && !DataType::of(&info.table.columns[variable.column].column_type).pads(&value);
-            let is_stored = !variable.is_new || is_kept || is_written;
+                && !DataType::of(&column.column_type).pads(&value);
+            let is_copied = copies.has(column) && matches!(&value, Value::Text(_));
+            let is_stored = !variable.is_new || is_kept || is_written || is_copied;
             Argument { value, is_stored, ignores_errors: self.ignores }
         });
         arguments.collect()

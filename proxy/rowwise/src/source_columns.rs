@@ -5,7 +5,7 @@ use crate::{TypedValue, sql::is_numeric_operand};
 use shardline_model::catalog::{Catalog, Column, Table};
 use shardline_programs::{
     tokens::{column_names, follows_value, parenthesized, substitute},
-    value::DataType,
+    value::{DataType, Storage},
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
@@ -19,6 +19,10 @@ enum Place {
     Whole,
     /// It is an operand of arithmetic, or is compared with an integer.
     Operand,
+    /// It is a part of a concatenation.
+    Concatenated,
+    /// It is compared, so its collation matters.
+    Compared,
     Other,
 }
 
@@ -163,12 +167,28 @@ impl<'c> SourceColumns<'c> {
 impl SourceRow<'_> {
     /// Returns an expression with this row's values. `column` is the one that it is assigned to.
     pub(crate) fn bind(&self, sql: &[u8], target: Option<&Table>, column: Option<&Column>) -> Sql {
+        let value_of = |reference: &Sql| {
+            self.values.get(self.source.references.binary_search(reference).ok()?)
+        };
+        // COLLATE clauses would conflict where the columns' own collations do not.
+        let references = self.source.references_in(sql, target);
+        let collations = references.iter().filter_map(|it| value_of(it)?.collation());
+        let is_mixed = BTreeSet::from_iter(collations).len() > 1;
+
         self.source.replace(sql, target, |reference, place| {
-            let value = self.values.get(self.source.references.binary_search(&reference).ok()?)?;
+            let mut value = value_of(&reference)?.clone();
+            if is_mixed && !matches!(place, Place::Compared) {
+                value = value.collated(None);
+            }
             let sql = match (place, column) {
+                // Its type would come with the default collation.
+                _ if value.is_null_text() => "(NULL)".to_owned(),
                 (Place::Whole, Some(it)) => value.assigned(DataType::of(&it.column_type).storage()),
                 (Place::Operand, _) => format!("({})", value.operand()),
-                (Place::Whole | Place::Other, _) => format!("({})", value.json_argument()),
+                (Place::Concatenated, _) => format!("({})", value.assigned(Storage::Text)),
+                (Place::Whole | Place::Compared | Place::Other, _) => {
+                    format!("({})", value.json_argument())
+                }
             };
             Some(sql.into())
         })
@@ -186,12 +206,30 @@ impl SourceRow<'_> {
 
 fn place(tokens: &Tokens<'_>, reference: Range<usize>) -> Place {
     let is = |at: usize, kind| tokens.kind(at) == Some(kind);
+    let compares = |at: usize| {
+        matches!(tokens.text(at), b"=" | b"<>" | b"!=" | b"<" | b">" | b"<=" | b">=" | b"<=>")
+            || tokens.is_any_keyword(at, &["LIKE", "IN", "BETWEEN", "REGEXP", "RLIKE", "NOT"])
+    };
+    let before = reference.start.wrapping_sub(1);
+    let is_argument = (is(before, TokenKind::LeftParen) || is(before, TokenKind::Comma))
+        && (is(reference.end, TokenKind::RightParen) || is(reference.end, TokenKind::Comma));
+    let open = (0..reference.start).rfind(|at| {
+        is(*at, TokenKind::LeftParen) && at + parenthesized(tokens, *at) > reference.start
+    });
+
     if (0..reference.start).all(|at| is(at, TokenKind::LeftParen))
         && (reference.end..tokens.len()).all(|at| is(at, TokenKind::RightParen))
     {
         Place::Whole
     } else if is_numeric_operand(tokens, &reference) {
         Place::Operand
+    } else if compares(before) || compares(reference.end) {
+        Place::Compared
+    } else if is_argument
+        && open
+            .is_some_and(|it| tokens.is_any_keyword(it.wrapping_sub(1), &["CONCAT", "CONCAT_WS"]))
+    {
+        Place::Concatenated
     } else {
         Place::Other
     }

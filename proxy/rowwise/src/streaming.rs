@@ -78,15 +78,17 @@ impl<H: Host> Run<'_, H> {
         else {
             return Ok(None);
         };
-        let Some((mut sql, mut items)) = self.defer_items(insert, state, &query, select) else {
-            return Ok(None);
-        };
 
         let first = query.first_table(state.database(), self.catalog);
         let (condition, mut filter) = match query.follows_key_order(first.map(|it| &**it.0)) {
             true => self.defer_conjuncts(state, &query, source).await?,
             false => (query.text(query.clause("WHERE")).to_vec(), RowFilter::default()),
         };
+        let Some((mut sql, mut items)) = self.defer_items(insert, state, &query, select, &filter)
+        else {
+            return Ok(None);
+        };
+
         let mut order = query.text(query.clause("ORDER")).to_vec();
         if let Some((table, name)) =
             first.filter(|it| order.is_empty() && !it.0.primary_key().is_empty())
@@ -142,6 +144,7 @@ impl<H: Host> Run<'_, H> {
         state: &ChangedState,
         query: &Clauses<'_>,
         select: usize,
+        filter: &RowFilter,
     ) -> Option<(Sql, Vec<(usize, Sql)>)> {
         let (tokens, head) = (&query.tokens, query.offset(select));
         let all = select_items(&tokens.sql[head..], tokens.mode)?;
@@ -165,7 +168,15 @@ impl<H: Host> Run<'_, H> {
             if is_window || (range.start..subquery.unwrap_or(range.end)).any(is_aggregate) {
                 return None;
             }
-            if !range.clone().any(is_shared) {
+            // An expression might fail for a row that the filter rejects.
+            let is_name =
+                |at: usize| tokens.identifier(at).is_some() || query.is(at, TokenKind::Dot);
+            let may_fail = filter.condition.is_some()
+                && subquery.is_none()
+                && tokens.sql[place.end - 1] != b'*'
+                && range.len() > 1
+                && !range.clone().all(is_name);
+            if !may_fail && !range.clone().any(is_shared) {
                 continue;
             }
 
@@ -213,9 +224,10 @@ impl<H: Host> Run<'_, H> {
             return Ok(None);
         };
 
-        // An UPDATE that sorts, or changes the key that it scans, finds all its rows first.
+        // A statement that sorts, or changes the key that it scans, finds all its rows first.
         let key = positions(&target.table, target.table.primary_key());
         let finds_first = match &target.assignments[..] {
+            [] if query.clause("LIMIT").is_empty() => change.is_ordered(),
             [] => !query.follows_key_order(Some(&target.table)),
             assigned => change.is_ordered() || assigned.iter().any(|it| key.contains(&it.0)),
         };
@@ -266,6 +278,9 @@ impl<H: Host> Run<'_, H> {
         source: &SourceColumns<'_>,
     ) -> Result<Timing, H::Failure> {
         let tokens = &query.tokens;
+        if conjunct.clone().any(|at| query.is(at, TokenKind::Assign)) {
+            return Ok(Timing::InTurn);
+        }
         for at in conjunct.clone() {
             let Some(function) = state.affected_function(tokens, at, self.catalog) else {
                 continue;

@@ -44,6 +44,9 @@ impl<H: Host> Run<'_, H> {
         }
         if fires_if_skipped {
             used.extend(info.used(false, RowEvent::Update));
+            if used.iter().any(|at| info.table.columns[*at].generated) {
+                used.extend(assignments.iter().map(|it| it.0));
+            }
         }
         let times = self.update_times(info, alias, old, &mut assignments).await?;
         let show_times =
@@ -82,6 +85,9 @@ impl<H: Host> Run<'_, H> {
         let (outcome, mut new) = match self.end_row(done, !fires_if_skipped).await? {
             Some((outcome, _)) if outcome.has_failed_check() => return Ok((outcome, None)),
             done if fires_if_skipped && done.as_ref().is_none_or(|it| may_be_skipped(&it.0)) => {
+                if used.iter().any(|at| info.table.columns[*at].generated) {
+                    self.generate(info, &mut wanted).await?;
+                }
                 self.convert(info, &mut wanted, &used).await?;
                 (done.map(|it| it.0).unwrap_or_default(), wanted)
             }

@@ -8,20 +8,21 @@ use crate::{
     plan::TableName,
     trigger::BodyTraits,
     view::SessionView,
+    write_statement::{WriteBody, WriteStatement},
 };
 use shardline_model::{catalog::Catalog, details::RowEvent, id::TableId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// What may differ from one row of a write to the next.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChangedState {
     /// The session's database.
     database: Option<String>,
-    /// Whether each table that the steps use is written.
-    tables: BTreeMap<TableId, bool>,
+    /// The tables that the steps write.
+    tables: BTreeSet<TableId>,
     /// For an UPDATE that changes nothing else, the columns that it may change, in lowercase.
     columns: Option<BTreeSet<String>>,
-    /// The user variables that its triggers name, as [`variable_name`] returns them.
+    /// The user variables that its triggers name or its clauses share, as [`variable_name`] returns them.
     variables: BTreeSet<String>,
     /// Whether a trigger may call a procedure, which can change anything.
     is_incomplete: bool,
@@ -31,13 +32,14 @@ impl ChangedState {
     /// Returns `None` unless the statement `sql` may use what its plan changes.
     pub(super) fn of(
         plan: &WritePlan,
+        statement: &WriteStatement,
         sql: &[u8],
         view: &SessionView<'_>,
         catalog: &Catalog,
     ) -> Option<Self> {
         let mut state = Self {
             database: view.database.map(str::to_owned),
-            tables: plan.tables.iter().map(|(id, it)| (*id, it.is_written)).collect(),
+            tables: plan.tables.iter().filter(|it| it.1.is_written).map(|it| *it.0).collect(),
             columns: assigned_columns(&plan.changes),
             ..Self::default()
         };
@@ -50,6 +52,18 @@ impl ChangedState {
                 state.variables.extend(body.variables.iter().map(|it| variable_name(it)));
                 state.is_incomplete |= body.may_call_procedure;
             }
+        }
+
+        // The clause that chooses a row may assign variables for the one that changes it.
+        let choice = match &statement.body {
+            WriteBody::Insert(it) => it.query.as_ref().filter(|_| !it.on_duplicate.is_empty()),
+            WriteBody::Change(it) => Some(&it.selection),
+        };
+        if let Some(Ok(tokens)) = choice.map(|it| Lexer::tokenize(it, view.sql_mode)) {
+            let assigned =
+                (1..tokens.len()).filter(|at| tokens.kind(*at) == Some(TokenKind::Assign));
+            let name = |at: usize| variable_name(&String::from_utf8_lossy(tokens.text(at - 1)));
+            state.variables.extend(assigned.map(name));
         }
 
         let tokens = Lexer::tokenize(sql, view.sql_mode).ok()?;
@@ -65,7 +79,7 @@ impl ChangedState {
         self.database.as_deref()
     }
 
-    /// Whether the token at `at` is a user variable that a trigger names.
+    /// Whether the token at `at` is a user variable that may change.
     pub fn has_variable(&self, tokens: &Tokens<'_>, at: usize) -> bool {
         tokens.kind(at) == Some(TokenKind::UserVariable)
             && self.variables.contains(&variable_name(&String::from_utf8_lossy(tokens.text(at))))
@@ -91,7 +105,7 @@ impl ChangedState {
         catalog.function(&database, &table).map(|_| TableName { database, table })
     }
 
-    /// The same, if its calls and the steps may affect each other.
+    /// The same, if it has side effects or reads what may change.
     pub fn affected_function(
         &self,
         tokens: &Tokens<'_>,
@@ -109,9 +123,10 @@ impl ChangedState {
     fn overlaps(&self, CallDependencies { uses, tables, .. }: &CallDependencies) -> bool {
         let reads_columns = uses.all_columns
             || self.columns.as_ref().is_none_or(|it| !it.is_disjoint(&uses.columns));
-        let conflicts = |is_written: &bool| uses.writes || (*is_written && reads_columns);
-        let has_state = !tables.is_empty() || !uses.variables.is_empty() || uses.needs_proxy;
-        tables.iter().filter_map(|it| self.tables.get(&it.id)).any(conflicts)
+        let is_changed = |id: TableId| reads_columns && self.tables.contains(&id);
+        let has_state = !tables.is_empty() || !uses.variables.is_empty();
+        uses.has_side_effects()
+            || tables.iter().any(|it| is_changed(it.id))
             || uses.variables.iter().any(|it| self.variables.contains(&variable_name(it)))
             || (self.is_incomplete && has_state)
     }

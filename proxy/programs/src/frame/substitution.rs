@@ -1,7 +1,10 @@
 //! Writes a statement with the values of its variables, each in the form that its context needs.
 
 use super::{Conversion, Frame, strings::Strings};
-use crate::value::{DataType, Storage, TypedValue, null_like};
+use crate::{
+    interpreter::InvalidCopies,
+    value::{DataType, Storage, TypedValue, null_like},
+};
 use shardline_model::catalog::{Catalog, Column};
 use shardline_router::{
     lexer::push_space,
@@ -18,21 +21,6 @@ pub(super) struct Occurrence<'f> {
     /// Its value, or a sample of its type if it `is_null`.
     pub(super) value: Cow<'f, TypedValue>,
     is_null: bool,
-}
-
-/// The invalid values that a statement assigns from variables to columns of their own types.
-#[derive(Default)]
-pub(crate) struct InvalidCopies {
-    /// The columns that get the error value of an `ENUM`.
-    pub(crate) enums: Vec<String>,
-    /// Whether one gets a date such as February 31.
-    pub(crate) has_date: bool,
-}
-
-impl InvalidCopies {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.enums.is_empty() && !self.has_date
-    }
 }
 
 impl Frame {
@@ -62,8 +50,7 @@ impl Frame {
             if !are_enums && !declared.eq_ignore_ascii_case(&column.column_type) {
                 continue;
             }
-            copies.has_date |= value.is_invalid_date() && self.strings.is_mariadb;
-            copies.enums.extend(value.is_error_value().then(|| column.name.clone()));
+            copies.add(column, value);
         }
         copies
     }
@@ -225,7 +212,10 @@ impl Frame {
             (ValueForm::NewJson, _) if self.is_quoted_in_json(it) => {
                 format!("CAST({} AS CHAR)", value.assigned(Storage::Text))
             }
-            (ValueForm::Json | ValueForm::NewJson, _) => value.json_argument(),
+            // The COLLATE clauses of two arguments would conflict.
+            (ValueForm::Json | ValueForm::NewJson, _) => {
+                TypedValue::clone(value).collated(None).json_argument()
+            }
             (ValueForm::Shown, _) => converted(),
             (ValueForm::Sorted, _) => format!("(SELECT {})", value.typed()),
         }

@@ -1,13 +1,15 @@
 //! Runs a statement whose stored functions have side effects; see [`crate::calls`].
 
-use super::{Cell, Interpreter, as_query};
+use super::{Cell, Interpreter, as_query, with_subquery_locks};
 use crate::{
     Host, StepError,
     calls::{self, MARKER, Program, RowItem, Step, Template},
-    value::{TypedValue, Value},
+    value::{ResultFormat, TypedValue, Value},
 };
 use bytes::Bytes;
 use shardline_backend::TextResult;
+use shardline_error::failure::Failure;
+use shardline_results::answer::Protocol;
 use shardline_router::naming;
 use shardline_wire::{
     column::{BINARY_CHARSET, ColumnDefinition},
@@ -53,6 +55,7 @@ impl<H: Host> Interpreter<'_, H> {
         let Some(program) = calls::reading_calls(sql, mode, database, &self.host.catalog()) else {
             return Ok(None);
         };
+        let writes = calls::has_calls(sql, mode, database, &self.host.catalog());
         // The query itself reports a missing privilege, and can run what the proxy cannot interpret.
         match self.result_conversions(&program, false).await {
             Err(StepError::Raised(_)) => return Ok(None),
@@ -61,7 +64,11 @@ impl<H: Host> Interpreter<'_, H> {
         if self.host.calls_built_in_namesake(sql).await? {
             return Ok(None);
         }
-        Ok(Some(self.call_once(sql, &program, context).await?))
+        let scope = writes.then(|| self.host.begin_scope(false)).transpose()?;
+        let called = self.call_once(sql, &program, context).await;
+        let Some(scope) = scope else { return called.map(Some) };
+        let ended = self.host.end_scope(scope, called.map_err(Failure::from)).await;
+        ended.map(Some).map_err(|failure| self.raise(failure))
     }
 
     /// Checks the privileges for all calls, made or not, as a server does.
@@ -117,7 +124,11 @@ impl<H: Host> Interpreter<'_, H> {
         slots: &[String],
         context: H::Context,
     ) -> Result<TypedValue, StepError> {
-        self.exact_value_for(&as_query(&value.fill(slots), self.mode()), context).await
+        let query = as_query(&value.fill(slots), self.mode());
+        let run = async |host: &mut H, sql: &[u8]| {
+            Interpreter::new(host).exact_value_for(sql, context).await
+        };
+        Box::pin(with_subquery_locks(self.host, (&query, context), run)).await
     }
 
     /// Reads the query's rows, then evaluates the items for each.
@@ -125,6 +136,7 @@ impl<H: Host> Interpreter<'_, H> {
         &mut self,
         sql: &[u8],
         items: &[RowItem],
+        protocol: Protocol,
         context: H::Context,
     ) -> Result<TextResult, StepError> {
         let mut conversions = Vec::new();
@@ -132,7 +144,11 @@ impl<H: Host> Interpreter<'_, H> {
             conversions.push(self.result_conversions(&item.program, false).await?);
         }
         let empty: Vec<_> = conversions.iter().map(nulls).collect();
-        let read = self.rows(&calls::row_query(sql, self.mode(), items, &empty), context).await?;
+        let format =
+            ResultFormat { is_binary: protocol == Protocol::Binary, keeps_charsets: false };
+        let query = calls::row_query(sql, self.mode(), items, &empty);
+        let read = self.host.query(&query, Some(format), context).await?;
+        let mut warnings = self.host.diagnostics().clone();
         let is_marker = |column: &ColumnDefinition| column.name == MARKER.as_bytes();
         let (mut result, mut places) = (TextResult::default(), Vec::new());
         let (mut at, mut rest) = (0, items.iter().zip(conversions.iter().zip(&empty)));
@@ -160,10 +176,12 @@ impl<H: Host> Interpreter<'_, H> {
                 }
                 self.run_steps(&item.program, conversions, &mut slots, context).await?;
                 values.push(self.item_value(item, &slots, known, context).await?);
+                warnings.append(self.host.diagnostics());
             }
             result.rows.push(values);
         }
         self.transcode(&mut result).await?;
+        *self.host.diagnostics() = warnings;
         Ok(result)
     }
 
@@ -181,8 +199,10 @@ impl<H: Host> Interpreter<'_, H> {
             let scale = format!(" AS DECIMAL(65,{}))", known.decimals);
             value = [b"CAST(", &value[..], scale.as_bytes()].concat();
         }
-        let Cell { column, value } =
-            Cell::only(self.rows(&[b"SELECT ", &value[..]].concat(), context).await?)?;
+        let query = [b"SELECT ", &value[..]].concat();
+        let run = async |host: &mut H, sql: &[u8]| Interpreter::new(host).rows(sql, context).await;
+        let rows = Box::pin(with_subquery_locks(self.host, (&query, context), run)).await?;
+        let Cell { column, value } = Cell::only(rows)?;
         if !item.has_fixed_type && value.is_some() && column.length >= known.length {
             *known = ColumnDefinition { name: known.name.clone(), ..column };
         }

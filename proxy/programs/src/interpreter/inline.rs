@@ -287,6 +287,7 @@ impl<H: Host> Interpreter<'_, H> {
         for (at, argument) in arguments.iter().enumerate() {
             let value =
                 self.evaluate_as(&frame.procedure.variables[at].kind, argument, caller).await?;
+            self.check_strict_mode().await?;
             given.push((Target::Local(at), value));
         }
         self.host.programs_mut().functions.push(name.clone());

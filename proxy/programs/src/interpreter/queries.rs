@@ -5,6 +5,7 @@ use crate::{
     Host, StepError,
     frame::Frame,
     pushdown::Outputs,
+    tokens::without_items,
     value::{ResultFormat, TypedValue, Value, kept_by_cursor, origin},
 };
 use bytes::Bytes;
@@ -104,6 +105,25 @@ impl<H: Host> Interpreter<'_, H> {
         let rows = self.read_typed(sql, format, whole).await?;
         let Cell { column, value } = Cell::only(rows)?;
         Ok(self.typed_row(&[column], &[value]).pop().unwrap_or(Value::Null.into()))
+    }
+
+    /// Strict mode applies to the items of SELECT .. INTO, but not to its other clauses or inside an aggregate.
+    /// A second query tells where a warning came from.
+    pub(super) async fn check_strict_items(&mut self, query: &[u8]) -> Result<(), StepError> {
+        if self.host.diagnostics().strict_violation().is_none() {
+            return Ok(());
+        }
+        let mut is_from_items = true;
+        if let Some(rest) = without_items(query, self.mode()) {
+            let warnings = self.host.diagnostics().clone();
+            is_from_items = match Box::pin(self.rows(&rest, H::Context::default())).await {
+                Ok(_) => self.host.diagnostics().strict_violation().is_none(),
+                Err(StepError::Raised(_)) => false,
+                Err(ended) => return Err(ended),
+            };
+            *self.host.diagnostics() = warnings;
+        }
+        if is_from_items { self.check_strict_mode().await } else { Ok(()) }
     }
 
     /// Runs a scalar query and returns its value as UTF-8 text.

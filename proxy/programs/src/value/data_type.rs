@@ -224,8 +224,8 @@ impl<'t> DataType<'t> {
             .concat();
         }
         let bit = |(at, member): (usize, &&[u8])| {
-            let end = format!(")>0)<<{at}");
-            [b"(FIND_IN_SET(", *member, b",", &converted, end.as_bytes()].concat()
+            let end = format!(" AS BINARY))>0)<<{at}");
+            [b"(FIND_IN_SET(", *member, b",CAST(", &converted, end.as_bytes()].concat()
         };
         [b"(", &Vec::from_iter(members.iter().enumerate().map(bit)).join(&b'|')[..], b")"].concat()
     }

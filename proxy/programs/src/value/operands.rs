@@ -12,6 +12,11 @@ impl TypedValue {
         self.kind == Kind::ErrorValue
     }
 
+    /// Whether it is the NULL of a character column.
+    pub fn is_null_text(&self) -> bool {
+        matches!(&self.kind, Kind::Null(sample) if sample.is_text())
+    }
+
     /// Whether it is a date that is in no calendar.
     pub(crate) fn is_invalid_date(&self) -> bool {
         let is_date = matches!(self.kind, Kind::Temporal("DATE" | "TIMESTAMP"));

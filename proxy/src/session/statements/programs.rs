@@ -88,7 +88,7 @@ impl Session {
                 let scope = self.begin_scope()?;
                 let done = self
                     .interpreter()
-                    .call_for_rows(&sql, &items, context)
+                    .call_for_rows(&sql, &items, statement.protocol, context)
                     .await
                     .map_err(Failure::from);
                 let table = self.end_scope(scope, done).await?.into();

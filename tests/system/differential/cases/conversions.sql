@@ -283,3 +283,47 @@ SELECT * FROM mood_log WHERE id = 100 ORDER BY e, shown;
 INSERT INTO dated VALUES (2, 1, 1, NULL), (3, 1, 1, NULL), (4, 1, 1, NULL), (1, 1, 1, NULL), (5, 1, 1e9, NULL), (6, 1, 1e9, NULL), (7, 1, 1e9, NULL);
 #! error 1264
 REPLACE INTO quoted_price VALUES (1, 1e9);
+
+-- A JSON audit record takes strings of any collation, and SELECT .. INTO is strict about its items.
+CREATE TABLE profile (id INT PRIMARY KEY, name VARCHAR(20), settings JSON, parts INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE profile_log (id INT, old_row JSON) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER profile_changed AFTER UPDATE ON profile FOR EACH ROW BEGIN DECLARE share INT; SELECT NEW.parts / (id - 1) INTO share FROM quoted_price WHERE id = NEW.parts; INSERT INTO profile_log VALUES (share, JSON_OBJECT('name', OLD.name, 'settings', OLD.settings)); END;
+INSERT INTO profile VALUES (1, 'Ann', '{"a": 1}', 2);
+UPDATE profile SET name = 'Anne';
+#! error 1365
+UPDATE profile SET parts = 1;
+SELECT * FROM profile_log;
+
+-- The steps of a write copy stored invalid values, as a server does.
+CREATE TABLE old_values (id INT PRIMARY KEY, e ENUM('a', 'b'), day DATE) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE new_values (id INT PRIMARY KEY, e ENUM('a', 'b'), day DATE, n TINYINT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER values_added BEFORE INSERT ON new_values FOR EACH ROW SET @added = CONCAT(NEW.e + 0, NEW.day);
+CREATE TRIGGER values_kept BEFORE UPDATE ON new_values FOR EACH ROW IF NEW.n = 1 THEN SET NEW.e = OLD.e, NEW.day = OLD.day, @kept = 1; END IF;
+SET sql_mode = 'ALLOW_INVALID_DATES';
+INSERT INTO old_values VALUES (1, 'none', '2021-02-31'), (2, 'b', '2021-02-28');
+SET sql_mode = DEFAULT;
+#! mariadb
+INSERT INTO new_values (id, e, day) SELECT * FROM old_values;
+#! mariadb
+UPDATE new_values SET n = 1, e = 'a', day = '2000-01-01';
+SELECT id, e + 0, CONCAT(day) FROM new_values ORDER BY id;
+#! mariadb
+#! error 1264
+UPDATE new_values n JOIN old_values o ON o.id = 3 - n.id SET n.e = o.e, n.n = 1000 * (n.id - 1);
+#! mariadb
+UPDATE new_values n JOIN old_values o ON o.id = 3 - n.id SET n.e = o.e, n.day = o.day, n.n = 2;
+SELECT id, e + 0, CONCAT(day) FROM new_values ORDER BY id;
+
+-- Strict mode does not apply to the search condition of SELECT .. INTO.
+CREATE PROCEDURE reading(wanted INT) BEGIN DECLARE n INT; SELECT IF(wanted, CAST(name AS SIGNED), id) INTO n FROM profile WHERE wanted OR name = 0; SELECT n; END;
+CALL reading(0);
+#! error 1292
+CALL reading(1);
+
+-- A row that IGNORE skips has its generated columns in NEW.
+CREATE TABLE login (id INT PRIMARY KEY, name VARCHAR(9), closed DATE, is_open INT AS (IF(closed IS NULL, 1, NULL)) STORED, UNIQUE (name, is_open)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER login_changed AFTER UPDATE ON login FOR EACH ROW INSERT INTO mood_log VALUES (200, NEW.is_open, 0, '');
+INSERT INTO login (id, name, closed) VALUES (1, 'a', NULL), (2, 'a', '2024-01-01');
+#! mariadb
+UPDATE IGNORE login SET closed = NULL WHERE id = 2;
+SELECT * FROM mood_log WHERE id = 200;

@@ -86,3 +86,44 @@ SELECT * FROM invoice ORDER BY id;
 UPDATE invoice SET number = next_number() WHERE next_number() < 11;
 DELETE FROM invoice WHERE next_number() > 10;
 SELECT * FROM invoice ORDER BY id;
+
+-- A function that writes leaves the other items exact and strict, and a reader beside it sees each call.
+CREATE TABLE measured (id INT PRIMARY KEY, size FLOAT, code INT(6) ZEROFILL, parts INT, note JSON, name VARCHAR(5)) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE copied (id INT PRIMARY KEY, size DECIMAL(12,2), seen VARCHAR(40), account INT DEFAULT 1, FOREIGN KEY (account) REFERENCES account (id)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO measured VALUES (1, 12345.67, 42, 4, '{"a": 1}', 'x'), (2, 1234567, 7, 0, '[]', 'y');
+INSERT INTO copied (id, size, seen) SELECT charge(), size, CONCAT(code, '-', balance()) FROM measured;
+INSERT INTO copied (id, seen) VALUES (charge(), balance()), (charge(), balance());
+#! error 1365
+INSERT INTO copied (id, size) SELECT charge(), 100 / parts FROM measured;
+INSERT INTO copied (id, size) SELECT id, 100 / parts FROM measured WHERE parts * (balance() + next_number()) > 0;
+SELECT * FROM copied ORDER BY id;
+
+-- A function may read through a procedure, and RETURNING follows the triggers.
+CREATE PROCEDURE read_balance(OUT n INT) SELECT balance INTO n FROM account WHERE id = 1;
+CREATE FUNCTION called_balance() RETURNS INT READS SQL DATA BEGIN DECLARE n INT; CALL read_balance(n); RETURN n; END;
+INSERT INTO posting VALUES (1, -60, called_balance()), (2, -30, called_balance());
+CREATE TRIGGER copying AFTER INSERT ON copied FOR EACH ROW UPDATE account SET balance = balance - 1;
+#! mariadb
+INSERT INTO copied (id) VALUES (2) RETURNING id, balance() AS seen;
+INSERT INTO posting SELECT id + 10, 1 DIV parts, 0 FROM measured WHERE parts * balance() > 0;
+
+-- One clause assigns a variable for the next.
+SET @fee = 0;
+INSERT INTO posting SELECT id, @fee := parts + 1, 0 FROM measured ON DUPLICATE KEY UPDATE seen = @fee;
+SELECT * FROM posting ORDER BY id;
+#! mariadb
+UPDATE posting SET seen = @fee WHERE (@fee := amount * 2) < 0;
+CALL show_and_reset();
+
+-- A DELETE that sorts finds all its rows first.
+CREATE TABLE node (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES node (id)) /*!999999 SHARD BY HASH (id) */;
+CREATE FUNCTION children(n INT) RETURNS INT READS SQL DATA RETURN (SELECT COUNT(*) FROM node WHERE parent = n);
+INSERT INTO node VALUES (1, NULL), (2, 1), (3, 2), (4, 3), (5, 1);
+#! mariadb
+DELETE FROM node WHERE children(id) = 0 ORDER BY id DESC;
+SELECT * FROM node ORDER BY id;
+
+-- Strict mode applies to the arguments of a function that writes.
+CREATE FUNCTION booked(n INT) RETURNS INT DETERMINISTIC BEGIN DO charge(); RETURN n; END;
+#! error 1365
+INSERT INTO node VALUES (11, booked(1 / 0)), (12, NULL);

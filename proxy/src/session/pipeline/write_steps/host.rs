@@ -25,7 +25,7 @@ use shardline_model::{
 };
 use shardline_programs::{
     StepError,
-    interpreter::{Pages, Signature, with_subquery_locks},
+    interpreter::{InvalidCopies, Pages, Signature, with_subquery_locks},
     trigger::{Argument, TriggerProgram},
     value::{ResultFormat, TypedValue, Value},
 };
@@ -50,6 +50,7 @@ pub(super) struct SessionHost<'s> {
     is_autocommit: bool,
     /// The open savepoints, each with the warnings before it.
     savepoints: Vec<(usize, Diagnostics)>,
+    invalid_copies: InvalidCopies,
 }
 
 /// The warnings and RETURNING rows of the steps.
@@ -67,6 +68,7 @@ impl<'s> SessionHost<'s> {
             is_autocommit,
             response: PendingResponse::default(),
             savepoints: Vec::new(),
+            invalid_copies: InvalidCopies::default(),
         }
     }
 
@@ -169,7 +171,20 @@ impl Host for SessionHost<'_> {
         let before = self.session.exec.values().last_insert_id;
         self.session.exec.diagnostics.clear();
         let context = StatementContext::of(Origin::WriteStep);
-        let response = self.session.response_in(sql, Protocol::Text, context).await?;
+        let response = if self.invalid_copies.is_empty() {
+            self.session.response_in(sql, Protocol::Text, context).await?
+        } else {
+            let run = async |session: &mut Session| {
+                session.response_in(sql, Protocol::Text, context).await
+            };
+            let mut interpreter = self.session.interpreter();
+            let mut response =
+                Box::pin(interpreter.with_invalid_copies(sql, &self.invalid_copies, run)).await?;
+            if let Response::Ok(ok) = &mut response {
+                ok.warnings = self.session.exec.diagnostics.count();
+            }
+            response
+        };
         let exec = &mut self.session.exec;
         let after = replace(&mut exec.values_mut().last_insert_id, before);
         let mut outcome =
@@ -231,6 +246,10 @@ impl Host for SessionHost<'_> {
         };
         let Some(shard) = shard else { return false };
         Box::pin(exec.shared.distributed.is_transactional(&catalog, shard, &name.into())).await
+    }
+
+    fn invalid_copies(&mut self) -> &mut InvalidCopies {
+        &mut self.invalid_copies
     }
 
     fn id_step(&self) -> u64 {
