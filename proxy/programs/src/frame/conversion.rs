@@ -72,8 +72,10 @@ impl Conversion {
         if DataType::of(declared).encoded_members().is_some() {
             // A server stores a function's signature in utf8mb3, and only its body as it is written.
             let text = format!("LONGTEXT{}", declared.rsplit(')').next().unwrap_or_default());
+            let is_binary = text.contains("CHARACTER SET binary");
+            let given = if is_binary { "LONGBLOB" } else { "LONGTEXT CHARACTER SET utf8mb4" };
             statements.push(format!(
-                "{head}(given LONGTEXT CHARACTER SET utf8mb4) RETURNS {text} {traits} \
+                "{head}(given {given}) RETURNS {text} {traits} \
                  BEGIN DECLARE v {declared}; SET v = given; RETURN v; END"
             ));
             return statements;
