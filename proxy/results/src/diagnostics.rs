@@ -74,6 +74,13 @@ pub struct Condition {
     row: u64,
 }
 
+impl Condition {
+    fn to_error(&self) -> SqlError {
+        let state = self.state.unwrap_or_else(|| *state_of(self.code));
+        SqlError::from_server(self.code, state, self.message.clone())
+    }
+}
+
 /// The conditions of the most recent statement that cleared the diagnostics area.
 #[derive(Clone, Debug, Default)]
 pub struct Diagnostics {
@@ -190,11 +197,12 @@ impl Diagnostics {
 
     /// Returns the conditions as GET DIAGNOSTICS reads them.
     pub fn conditions(&self) -> Vec<SqlError> {
-        let read = |one: &Condition| {
-            let state = one.state.unwrap_or_else(|| *state_of(one.code));
-            SqlError::from_server(one.code, state, one.message.clone())
-        };
-        self.conditions.iter().map(read).collect()
+        self.conditions.iter().map(Condition::to_error).collect()
+    }
+
+    /// Like [`Self::conditions`], without notes.
+    pub fn warnings(&self) -> impl Iterator<Item = SqlError> {
+        self.conditions.iter().filter(|it| it.level != Level::Note).map(Condition::to_error)
     }
 
     /// Adds the rows of a shard's SHOW WARNINGS.

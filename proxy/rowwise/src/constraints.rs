@@ -25,7 +25,7 @@ pub(crate) fn is_violation(error: &SqlError) -> bool {
 }
 
 /// Whether a row's values cause the error.
-pub(crate) fn is_about_row(error: &SqlError) -> bool {
+pub fn is_about_row(error: &SqlError) -> bool {
     matches!(error.state, [b'2', b'2' | b'3', ..])
         || [er::WARN_DATA_TRUNCATED, er::NO_DEFAULT_FOR_FIELD, er::TRUNCATED_WRONG_VALUE_FOR_FIELD]
             .contains(&error.number)

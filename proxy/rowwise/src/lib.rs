@@ -29,7 +29,7 @@ mod update;
 mod update_time;
 mod upsert;
 
-pub use constraints::no_parent;
+pub use constraints::{is_about_row, no_parent};
 pub use local_parents::has_local_parents;
 
 use row::TableInfo;
@@ -57,7 +57,7 @@ use std::{
 };
 
 /// Maximum number of rows that one generated statement names.
-const BATCH_ROWS: usize = 1_000;
+pub const BATCH_ROWS: usize = 1_000;
 
 /// The session that runs the generated statements.
 #[expect(async_fn_in_trait, reason = "it is never used as a trait object")]
@@ -315,6 +315,9 @@ impl<'r, H: Host> Run<'r, H> {
         old: &row::Row,
         new: &mut row::Row,
     ) -> Result<Vec<usize>, H::Failure> {
+        if is_before && event != RowEvent::Delete {
+            self.host.invalid_copies().begin_row();
+        }
         let mut assigned = Vec::new();
         for (trigger, program) in info.triggers(is_before, event) {
             let arguments = self.arguments(info, trigger, program, old, new);
@@ -324,7 +327,7 @@ impl<'r, H: Host> Run<'r, H> {
                 if let Some(value) = value.filter(|_| variable.is_new) {
                     let column = &info.table.columns[variable.column];
                     let typed = TypedValue::of_column(value.clone(), column, true);
-                    self.host.invalid_copies().add(column, &typed);
+                    self.host.invalid_copies().add_for_row(column, &typed);
                     new[variable.column] = Some(value.for_mode(self.settings.mode));
                     if !assigned.contains(&variable.column) {
                         assigned.push(variable.column);

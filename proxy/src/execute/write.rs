@@ -312,7 +312,7 @@ impl Executor {
         }
         waiting.into_iter().for_each(|(_, idle)| self.hold_or_release(idle));
         self.diagnostics.order_by_rows(first);
-        earliest_error_first(&mut answered, numbers);
+        earliest_error_first(&mut answered, numbers, scans.is_empty());
         self.settle_parts(plan, answered, undone).await
     }
 
@@ -511,17 +511,19 @@ impl Executor {
 }
 
 /// Moves the error of the earliest row first, numbered within the whole statement, as on one
-/// server.
+/// server. A duplicate key does not tell its row. It is put last if the statement `can_repeat` to find that.
 fn earliest_error_first<'n>(
     answered: &mut [AnsweredPart<'_>],
     numbers: impl Fn(ShardId) -> &'n [u64],
+    can_repeat: bool,
 ) {
     let rows = answered.iter_mut().enumerate().filter_map(|(place, part)| {
         let Err(BackendFailure::Told(error)) = &mut part.answer else { return None };
         let numbers = numbers(part.connection.shard());
-        Some((renumber(&mut error.message, numbers).or(numbers.first().copied())?, place))
+        let row = renumber(&mut error.message, numbers).or(numbers.first().copied())?;
+        Some((can_repeat && error.number == er::DUP_ENTRY, row, place))
     });
-    if let Some((_, place)) = rows.min() {
+    if let Some((.., place)) = rows.min() {
         answered[..=place].rotate_right(1);
     }
 }

@@ -6,6 +6,7 @@ pub(crate) mod compute_plan;
 pub(super) mod cutover_wait;
 mod dispatch;
 mod fast_path;
+mod first_error;
 mod hidden_tables;
 pub(super) mod import;
 mod index_lookup;

@@ -9,35 +9,83 @@ use shardline_model::{catalog::Column, er};
 use shardline_router::lexer::Lexer;
 use std::collections::BTreeSet;
 
-/// The columns to which a statement copies invalid values.
+/// The invalid values that a statement copies.
 #[derive(Clone, Default)]
 pub struct InvalidCopies {
-    /// Those that get the error value of an `ENUM`.
-    enums: BTreeSet<String>,
-    /// Those that get a date such as February 31.
-    dates: BTreeSet<String>,
+    /// Those of the statement's own expressions.
+    of_statement: BTreeSet<InvalidCopy>,
+    /// Those that triggers have assigned to the current row.
+    of_row: BTreeSet<InvalidCopy>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct InvalidCopy {
+    column: String,
+    /// A day such as February 31; `None` for the error value of an `ENUM`.
+    day: Option<String>,
+}
+
+impl InvalidCopy {
+    fn of(column: &Column, value: &TypedValue) -> Option<Self> {
+        let day = match column.type_name() {
+            "enum" if value.is_error_value() => None,
+            "date" | "datetime" if value.is_invalid_date() => {
+                Some(invalid_day(value.bare().as_bytes())?.to_owned())
+            }
+            _ => return None,
+        };
+        Some(Self { column: column.name.clone(), day })
+    }
+}
+
+/// Returns the day that a quoted string starts with, if only `ALLOW_INVALID_DATES` accepts it.
+fn invalid_day(quoted: &[u8]) -> Option<&str> {
+    let day = str::from_utf8(quoted.strip_prefix(b"'")?.get(..10)?).ok()?;
+    let in_long_month = format!("{}-01-{}", day.get(..4)?, day.get(8..)?);
+    let first_of_month = format!("{}01", day.get(..8)?);
+    let is_valid = |text: &str| text.parse::<jiff::civil::Date>().is_ok();
+    (!is_valid(day) && is_valid(&in_long_month) && is_valid(&first_of_month)).then_some(day)
 }
 
 impl InvalidCopies {
     /// Notes that a column gets a stored value, if that is an invalid one of its type.
     pub fn add(&mut self, column: &Column, value: &TypedValue) {
-        match column.type_name() {
-            "enum" if value.is_error_value() => self.enums.insert(column.name.clone()),
-            "date" | "datetime" if value.is_invalid_date() && !value.bare().contains("-00") => {
-                self.dates.insert(column.name.clone())
-            }
-            _ => false,
-        };
+        self.of_statement.extend(InvalidCopy::of(column, value));
+    }
+
+    /// Like [`Self::add`], until [`Self::begin_row`].
+    pub fn add_for_row(&mut self, column: &Column, value: &TypedValue) {
+        self.of_row.extend(InvalidCopy::of(column, value));
+    }
+
+    /// Forgets the previous row's copies.
+    pub fn begin_row(&mut self) {
+        self.of_row.clear();
     }
 
     /// Whether a column gets such a value.
     pub fn has(&self, column: &Column) -> bool {
-        self.enums.contains(&column.name) || self.dates.contains(&column.name)
+        self.all().any(|it| it.column == column.name)
     }
 
     /// Whether none does.
     pub fn is_empty(&self) -> bool {
-        self.enums.is_empty() && self.dates.is_empty()
+        self.all().next().is_none()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &InvalidCopy> {
+        self.of_statement.iter().chain(&self.of_row)
+    }
+
+    fn enum_columns(&self) -> Vec<&str> {
+        Vec::from_iter(self.all().filter(|it| it.day.is_none()).map(|it| &*it.column))
+    }
+
+    /// Whether a statement has a copied date and, with `alone`, no other invalid one.
+    fn has_dates_of(&self, sql: &[u8], alone: bool) -> bool {
+        let copied = BTreeSet::from_iter(self.all().filter_map(|it| it.day.as_deref()));
+        let days = BTreeSet::from_iter((0..sql.len()).filter_map(|at| invalid_day(&sql[at..])));
+        !days.is_disjoint(&copied) && (!alone || days.is_subset(&copied))
     }
 }
 
@@ -57,9 +105,13 @@ impl<H: Host> Interpreter<'_, H> {
         let was_strict = names.split(',').any(|it| is_strict(&it))
             && !Lexer::leading_tokens(sql, self.mode(), 2).is_keyword(1, "IGNORE");
         let mut modes = Vec::from_iter(names.split(',').filter(|it| !it.is_empty()));
-        modes.retain(|it| copies.enums.is_empty() || !is_strict(it));
+        let enums = copies.enum_columns();
+        modes.retain(|it| enums.is_empty() || !is_strict(it));
         // MySQL checks even a copy, and so does MariaDB in these modes.
-        if !copies.dates.is_empty() && self.mode().is_mariadb() && !names.contains("NO_ZERO_") {
+        if copies.has_dates_of(sql, was_strict)
+            && self.mode().is_mariadb()
+            && !names.contains("NO_ZERO_")
+        {
             modes.push("ALLOW_INVALID_DATES");
         }
         let mode = SqlLiteral::text(modes.join(",").as_bytes(), None).map_err(SqlError::from)?;
@@ -68,17 +120,16 @@ impl<H: Host> Interpreter<'_, H> {
         self.state_mut().restore_variable("sql_mode", Some(mode));
         let mut done = run(self.host).await;
         self.state_mut().restore_variable("sql_mode", own);
-        if done.is_ok() && !copies.enums.is_empty() {
+        if done.is_ok() && !enums.is_empty() {
             let is_expected = |it: &SqlError| {
-                let names_column = |name: &String| it.message_text().contains(&format!("'{name}'"));
-                it.number == er::WARN_DATA_TRUNCATED && copies.enums.iter().any(names_column)
+                let names_column = |name: &&str| it.message_text().contains(&format!("'{name}'"));
+                it.number == er::WARN_DATA_TRUNCATED && enums.iter().any(names_column)
             };
-            let mut others = self.host.diagnostics().conditions();
-            others.retain(|it| !is_expected(it));
-            if others.is_empty() {
-                self.host.diagnostics().clear();
-            } else if was_strict {
-                done = Err(others.remove(0).into());
+            let other = self.host.diagnostics().warnings().find(|it| !is_expected(it));
+            match other {
+                None => self.host.diagnostics().clear(),
+                Some(other) if was_strict => done = Err(other.into()),
+                Some(_) => {}
             }
         }
         let ended = self.host.end_scope(scope, done.map_err(Failure::from)).await;

@@ -1,6 +1,6 @@
 //! Passes a plan to its executor.
 
-use super::{index_lookup, planned::AnnotatedPlan, self_check};
+use super::{first_error, index_lookup, planned::AnnotatedPlan, self_check};
 use crate::{
     execute::{
         outgoing::Outgoing,
@@ -176,7 +176,12 @@ impl Session {
             for part in write.statements() {
                 self.exec.connections.written_mut().note(part.shard, &noted)?;
             }
-            return Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
+            return match Box::pin(self.exec.run_write(write, statement.position, catalog)).await {
+                Err(Failure::Sql(error)) if first_error::is_uncertain(write, &error) => {
+                    Box::pin(first_error::find(self, statement, error)).await
+                }
+                done => done,
+            };
         };
         let traits = StatementTraits {
             writes: true,

@@ -6,15 +6,16 @@ mod old_values;
 mod safe_updates;
 
 use crate::{
-    execute::{statement::Statement, statement_context::OldValues},
+    execute::{Executor, statement::Statement, statement_context::OldValues},
     session::Session,
 };
 use futures_util::future::BoxFuture;
 use host::SessionHost;
 use shardline_error::{SqlError, failure::Failure};
-use shardline_model::catalog::{Catalog, Table};
+use shardline_model::catalog::{Catalog, Table, TableKind};
 use shardline_programs::calls;
 use shardline_router::{
+    plan::TableName,
     write_plan::WritePlan,
     write_statement::{WriteBody, WriteStatement},
 };
@@ -40,6 +41,19 @@ fn is_unchanged(table: &Table, planned: &Catalog, now: &Catalog) -> bool {
     now.planned == planned.planned
         || (now.table(&table.database, &table.name).is_none_or(|it| it.details == table.details)
             && keys(now) == keys(planned))
+}
+
+/// Whether a rollback is known to undo the changes of a table.
+pub(super) async fn can_roll_back(exec: &Executor, table: &Table) -> bool {
+    let name = TableName { database: table.database.clone(), table: table.name.clone() };
+    let catalog = exec.catalog();
+    let shard = match table.kind {
+        _ if exec.is_temporary(&name) => return false,
+        TableKind::Single { shard } => Some(shard),
+        TableKind::Sharded(_) | TableKind::Broadcast => catalog.open_shards().first().copied(),
+    };
+    let Some(shard) = shard else { return false };
+    Box::pin(exec.shared.distributed.is_transactional(&catalog, shard, &name.into())).await
 }
 
 impl Session {

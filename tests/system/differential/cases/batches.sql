@@ -167,3 +167,17 @@ INSERT INTO party_card VALUES (1, 'a', 4), (12, 'b', 3), (4, 'd', 3) ON DUPLICAT
 #! mariadb
 INSERT IGNORE INTO party_card VALUES (1, 'c', 4) ON DUPLICATE KEY UPDATE code = VALUES(code) RETURNING id, code;
 SELECT * FROM party_card ORDER BY id;
+
+-- Of several bad rows, the first one's error is reported, whichever shard or global index has it.
+CREATE TABLE voucher (id INT PRIMARY KEY, branch INT, amount TINYINT NOT NULL) /*!999999 SHARD BY HASH (branch) */;
+INSERT INTO voucher VALUES (1, 1, 0), (2, 2, 0), (3, 3, 0);
+#! error 1062
+INSERT INTO voucher VALUES (1, 4, 0), (4, 4, 1000);
+#! error 1264
+INSERT INTO voucher VALUES (4, 1, 0), (5, 2, 1000), (1, 1, 0), (3, 3, 0);
+BEGIN;
+INSERT INTO voucher VALUES (6, 1, 0), (7, 2, 0);
+#! error 1062
+INSERT INTO voucher VALUES (8, 1, 0), (2, 5, 0), (9, 1, NULL), (10, 3, 1000);
+COMMIT;
+SELECT * FROM voucher ORDER BY id;

@@ -314,6 +314,23 @@ UPDATE new_values n JOIN old_values o ON o.id = 3 - n.id SET n.e = o.e, n.n = 10
 UPDATE new_values n JOIN old_values o ON o.id = 3 - n.id SET n.e = o.e, n.day = o.day, n.n = 2;
 SELECT id, e + 0, CONCAT(day) FROM new_values ORDER BY id;
 
+-- Beside such a copy, other invalid values are rejected, and a note is no error.
+CREATE TABLE more_values (id INT PRIMARY KEY, e ENUM('a', 'b'), day DATE, due DATE, rate DECIMAL(3, 1)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER more_added BEFORE INSERT ON more_values FOR EACH ROW SET @added = NEW.id;
+CREATE TRIGGER more_kept BEFORE UPDATE ON more_values FOR EACH ROW IF NEW.id = 1 THEN SET NEW.e = OLD.e, NEW.day = OLD.day, @kept = 1; END IF;
+#! mariadb
+#! error 1292
+INSERT INTO more_values (id, day, due) SELECT id, day, '2021-04-31' FROM old_values;
+#! mariadb
+INSERT INTO more_values (id, e, day, rate) SELECT id, e, day, 1.25 FROM old_values;
+#! mariadb
+#! error 1265
+UPDATE more_values SET e = IF(id = 1, 'a', 'none') ORDER BY id;
+#! mariadb
+#! error 1292
+UPDATE more_values SET day = IF(id = 1, '2000-01-01', CONCAT('2021-02-', '31')) ORDER BY id;
+SELECT id, e + 0, CONCAT(day), due, rate FROM more_values ORDER BY id;
+
 -- Strict mode does not apply to the search condition of SELECT .. INTO.
 CREATE PROCEDURE reading(wanted INT) BEGIN DECLARE n INT; SELECT IF(wanted, CAST(name AS SIGNED), id) INTO n FROM profile WHERE wanted OR name = 0; SELECT n; END;
 CALL reading(0);

@@ -19,7 +19,7 @@ use shardline_ddl::shard::exact_definition;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::memo::SchemaVersion;
 use shardline_model::{
-    catalog::{Column, Table, TableKind},
+    catalog::{Column, Table},
     details::Trigger,
     id::TableId,
 };
@@ -236,16 +236,7 @@ impl Host for SessionHost<'_> {
     }
 
     async fn can_roll_back(&mut self, table: &Table) -> bool {
-        let exec = &self.session.exec;
-        let name = TableName { database: table.database.clone(), table: table.name.clone() };
-        let catalog = exec.catalog();
-        let shard = match table.kind {
-            _ if exec.is_temporary(&name) => return false,
-            TableKind::Single { shard } => Some(shard),
-            TableKind::Sharded(_) | TableKind::Broadcast => catalog.open_shards().first().copied(),
-        };
-        let Some(shard) = shard else { return false };
-        Box::pin(exec.shared.distributed.is_transactional(&catalog, shard, &name.into())).await
+        super::can_roll_back(&self.session.exec, table).await
     }
 
     fn invalid_copies(&mut self) -> &mut InvalidCopies {

@@ -1,0 +1,47 @@
+//! Of the errors in the rows of an INSERT, a server reports the first row's. The shards write their rows at
+//! the same time, and global indexes after all of them, so a later row's error may come first.
+
+use crate::{execute::statement::Statement, session::Session};
+use shardline_error::{SqlError, failure::Failure};
+use shardline_model::er;
+use shardline_router::{plan::Write, router::Scratch};
+use shardline_rowwise::{BATCH_ROWS, is_about_row};
+
+/// Whether an earlier row of a failed write may have another error. Of several shards' errors, a duplicate
+/// key is reported only if all are.
+pub(super) fn is_uncertain(write: &Write, error: &SqlError) -> bool {
+    let rows: usize = write.rows.values().map(Vec::len).sum();
+    (2..=BATCH_ROWS).contains(&rows) && is_about_row(error) && error.number != er::DUP_ENTRY
+}
+
+/// Repeats an INSERT that has been rolled back, this time in row order.
+pub(super) async fn find(
+    session: &mut Session,
+    statement: Statement<'_>,
+    error: SqlError,
+) -> Result<(), Failure> {
+    let catalog = session.exec.catalog_of(statement.sql);
+    let template =
+        session.template_of_any(statement.sql, statement.context, &catalog, &mut Scratch::new())?;
+    let plan = template.write_plan(statement.sql, &session.view(), &catalog).filter(|_| {
+        !statement.context.is_write_step()
+            && template.side_effects().is_none()
+            && !template.traits().assigns_variables
+    });
+    let Some(plan) = plan else { return Err(error.into()) };
+    for used in plan.tables.values().filter(|it| it.is_written) {
+        if !super::write_steps::can_roll_back(&session.exec, &used.table).await {
+            return Err(error.into());
+        }
+    }
+
+    let diagnostics = session.exec.diagnostics.clone();
+    match session.run_write_steps(plan, statement, catalog).await {
+        // The first attempt has numbered the row within the whole statement.
+        Err(Failure::Sql(first)) if first.number == error.number => {
+            session.exec.diagnostics = diagnostics;
+            Err(error.into())
+        }
+        done => done,
+    }
+}
