@@ -159,8 +159,13 @@ pub fn evaluation(
     catalog: &Catalog,
 ) -> Option<Evaluation> {
     let tokens = Lexer::tokenize(sql, mode).ok()?;
-    let calls = find_calls(&tokens, database, |name| side_effects::has_any(name, catalog));
-    plan(&tokens, &calls, catalog)
+    let has_effects = |name: &TableName| side_effects::has_any(name, catalog);
+    let needed = plan(&tokens, &find_calls(&tokens, database, has_effects), catalog)?;
+    // A function that reads tables sees what the calls before it have written, and nothing else.
+    let with_readers = find_calls(&tokens, database, |name| {
+        has_effects(name) || side_effects::reads_tables(name, catalog)
+    });
+    plan(&tokens, &with_readers, catalog).or(Some(needed))
 }
 
 /// The calls of a statement, by the index of their first token.

@@ -127,3 +127,10 @@ SELECT * FROM node ORDER BY id;
 CREATE FUNCTION booked(n INT) RETURNS INT DETERMINISTIC BEGIN DO charge(); RETURN n; END;
 #! error 1365
 INSERT INTO node VALUES (11, booked(1 / 0)), (12, NULL);
+
+-- A function that reads sees the calls before it, and not those after it.
+UPDATE account SET balance = 100;
+UPDATE source SET amount = balance() * 1000 + charge() + balance() * 1000000 WHERE id = 1;
+SELECT amount FROM source WHERE id = 1;
+SELECT balance(), charge(), balance() + charge() FROM source WHERE id < 3;
+SELECT balance() * 1000 + charge();
