@@ -28,7 +28,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-mod clock;
+pub(crate) mod clock;
 mod editor;
 mod read;
 mod system_schema;

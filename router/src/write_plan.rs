@@ -18,7 +18,8 @@ mod same_key;
 mod tests;
 
 use crate::{
-    lexer::SqlMode, trigger::BodyTraits, view::SessionView, write_statement::WriteStatement,
+    lexer::SqlMode, parse::Pieces, planner::functions, template::clock::may_take_time,
+    trigger::BodyTraits, view::SessionView, write_statement::WriteStatement,
 };
 use analysis::Analysis;
 use batching::Ordering;
@@ -42,6 +43,8 @@ pub struct WritePlan {
     pub tables: BTreeMap<TableId, TableUse>,
     /// What each row changes, if the write's own expressions may use that.
     pub changed_state: Option<ChangedState>,
+    /// Whether its steps must agree on the statement's time.
+    pub reads_clock: bool,
 }
 
 /// A table that a write may use.
@@ -141,7 +144,16 @@ impl WritePlan {
             tables: used_tables(&changes, catalog, view.sql_mode),
             changes,
             changed_state: None,
+            reads_clock: false,
         };
+        let may_store_time = |table: &Table| {
+            !table.triggers().is_empty()
+                || table.depends_on_session()
+                || table.columns.iter().any(may_take_time)
+        };
+        plan.reads_clock = plan.changes.iter().any(|it| may_store_time(&it.table))
+            || batching::calls_stored_function(sql, view.sql_mode, catalog)
+            || Pieces::of(sql, view.sql_mode).is_ok_and(|it| functions::reads_clock(&it));
         plan.changed_state = ChangedState::of(&plan, &statement, sql, view, catalog);
         if plan.changed_state.is_some() {
             plan.ordering.get_or_insert(Ordering::StoredFunction);

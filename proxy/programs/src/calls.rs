@@ -4,7 +4,7 @@
 
 mod compiler;
 
-use crate::tokens::column_names;
+use crate::{place::Place, tokens::column_names};
 use compiler::Compiler;
 use shardline_model::catalog::Catalog;
 use shardline_router::{
@@ -51,19 +51,42 @@ pub struct Program {
     pub needs_types: bool,
 }
 
+/// An operand that takes two columns of the row: its value, and its collation or NULL.
+#[derive(Debug)]
+pub struct RowInput {
+    /// The slot that it fills.
+    pub slot: usize,
+    /// Where the item has it.
+    pub place: Place,
+    text: Sql,
+    needs_collation: bool,
+}
+
+impl RowInput {
+    /// Returns its two select items, each followed by a comma. A `FLOAT` has all its digits as a `DOUBLE`.
+    fn selected(&self, as_double: bool) -> Sql {
+        let value =
+            if as_double { [b"(", &self.text[..], b")+0e0"].concat() } else { self.text.clone() };
+        let collation = if self.needs_collation {
+            [b"COLLATION(", &self.text[..], b")"].concat()
+        } else {
+            b"NULL".to_vec()
+        };
+        [&value[..], b",", &collation, b","].concat()
+    }
+}
+
 /// A select item that is evaluated for each result row.
 #[derive(Debug)]
 pub struct RowItem {
     /// Its steps.
     pub program: Program,
-    /// The slots that the row fills. Each takes two columns: a value, and its collation or NULL.
-    pub inputs: Vec<usize>,
+    /// The operands that the row supplies.
+    pub inputs: Vec<RowInput>,
     /// Whether its type is independent of user variables, and so is known without a row.
     pub has_fixed_type: bool,
     /// Its bytes in the statement, without the alias.
     place: Range<usize>,
-    /// The select items for `inputs`, each followed by a comma.
-    selected: Sql,
     /// The item with only its calls as holes.
     shape: Template,
 }
@@ -80,6 +103,12 @@ pub enum Evaluation {
 }
 
 impl Template {
+    /// Returns its slot, if it has nothing else.
+    pub fn only_slot(&self) -> Option<usize> {
+        let [(place, slot)] = &self.holes[..] else { return None };
+        (place.len() == self.text.len()).then_some(*slot)
+    }
+
     /// Returns the holes with their values.
     pub fn edits(&self, slots: &[String]) -> Vec<(Range<usize>, Sql)> {
         self.holes
@@ -113,14 +142,25 @@ impl Program {
 
 /// Builds the query for the rows. In place of each item it returns a [`MARKER`] column, the item's
 /// inputs, and a NULL with the item's name and type. `nulls` has each item's slots as typed NULLs.
-pub fn row_query(sql: &[u8], mode: SqlMode, items: &[RowItem], nulls: &[Vec<String>]) -> Sql {
+/// `are_floats` tells for each input whether its text would be rounded.
+pub fn row_query(
+    sql: &[u8],
+    mode: SqlMode,
+    items: &[RowItem],
+    nulls: &[Vec<String>],
+    are_floats: &[bool],
+) -> Sql {
+    let mut are_floats = are_floats.iter();
     let edits = items.iter().zip(nulls).map(|(item, nulls)| {
+        let inputs =
+            item.inputs.iter().flat_map(|it| it.selected(are_floats.next() == Some(&true)));
+        let selected = Sql::from_iter(inputs);
         let typed = match item.has_fixed_type {
             true => [b"IF(0,", &item.shape.fill(nulls)[..], b",NULL)"].concat(),
             false => b"NULL".to_vec(),
         };
         let marker = format!("0 AS `{MARKER}`,");
-        (item.place.clone(), [marker.as_bytes(), &item.selected, &typed].concat())
+        (item.place.clone(), [marker.as_bytes(), &selected, &typed].concat())
     });
     naming::replace_keeping_names(sql, mode, edits.collect())
 }
@@ -180,7 +220,12 @@ fn plan(tokens: &Tokens<'_>, calls: &Calls, catalog: &Catalog) -> Option<Evaluat
         outer.iter().copied().find(|at| words.iter().any(|word| tokens.is_keyword(*at, word)))
     };
     let Some(from) = find(&["FROM", "WHERE", "HAVING", "UPDATE", "DELETE", "LOAD"]) else {
-        whole.statement(0..end, find(&["SELECT", "DO"]))?;
+        if whole.statement(0..end, find(&["SELECT", "DO"])).is_none() {
+            // Its query may be in parentheses.
+            let inserts = tokens.is_any_keyword(0, &["INSERT", "REPLACE"])
+                && find(&["VALUES", "VALUE", "SET"]).is_none();
+            return inserts.then_some(Evaluation::InWrite);
+        }
         let needs_types = tokens.is_keyword(0, "SELECT");
         let program = Program { needs_types, ..whole.finish(0..tokens.sql.len()).0 };
         return Some(Evaluation::Once(program));
@@ -218,9 +263,8 @@ fn plan(tokens: &Tokens<'_>, calls: &Calls, catalog: &Catalog) -> Option<Evaluat
         }
         let shape = compiler.shape(range);
         let (program, inputs) = compiler.finish(place.clone());
-        let (inputs, selected): (_, Vec<Sql>) = inputs.into_iter().unzip();
-        let (program, selected) = (Program { needs_types: true, ..program }, selected.concat());
-        items.push(RowItem { program, inputs, has_fixed_type, place, selected, shape });
+        let program = Program { needs_types: true, ..program };
+        items.push(RowItem { program, inputs, has_fixed_type, place, shape });
     }
     Some(Evaluation::PerRow(items))
 }
@@ -270,7 +314,9 @@ mod tests {
             Evaluation::Once(program) => steps(&program),
             Evaluation::InWrite => "in write".into(),
             Evaluation::PerRow(items) => {
-                let item = |it: &RowItem| text(it.selected.clone()) + " " + &steps(&it.program);
+                let selected =
+                    |it: &RowItem| it.inputs.iter().flat_map(|it| it.selected(false)).collect();
+                let item = |it: &RowItem| text(selected(it)) + " " + &steps(&it.program);
                 items.iter().map(item).collect::<Vec<_>>().join("; ")
             }
         })

@@ -7,6 +7,7 @@ pub mod event;
 pub mod frame;
 mod host;
 pub mod interpreter;
+pub mod place;
 pub mod pushdown;
 mod running;
 pub mod tokens;

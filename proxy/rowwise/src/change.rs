@@ -14,6 +14,7 @@ use shardline_model::{
 };
 use shardline_programs::interpreter::InvalidCopies;
 use shardline_router::side_effects;
+use shardline_router::write_plan::batching::counts_rows;
 use shardline_router::write_plan::effects::is_checked_in_order;
 use shardline_router::write_statement::{Change, Sql, Target};
 use std::{borrow::Cow, collections::BTreeSet};
@@ -105,6 +106,14 @@ fn locking_query(items: &[u8], change: &Change, order: &str) -> Sql {
 /// Whether the locking query evaluates an assignment, which may read other rows.
 fn is_evaluated(change: &Change, value: &Expression) -> bool {
     change.reads_others && value.value.is_none() && !value.is_default()
+}
+
+/// The error for an expression that [`counts_rows`], if the rows need several statements.
+pub(crate) fn restarted_function() -> SqlError {
+    SqlError::not_supported(
+        "ROWNUM() and RAND() with a seed would start again for each row of a write that runs row by row",
+        "count in a user variable, or use RAND() without a seed",
+    )
 }
 
 /// A statement with several targets changes one table after the other, so it keeps all their rows.
@@ -318,8 +327,19 @@ impl<H: Host> Run<'_, H> {
         let fires_if_skipped = self.ignores && self.settings.mode.is_mariadb();
         total.counts.get_or_insert_default();
         let size = info.located_rows_max();
+        let mut open =
+            assignments.iter().take(1).flat_map(|it| it.iter()).filter(|it| it.1.value.is_none());
+        let needs_one_statement = open.any(|it| counts_rows(&it.1.sql, self.settings.mode));
+        let check_first = |total: &Outcome| match total.counts {
+            Some((1.., _)) if needs_one_statement => Err(restarted_function()),
+            _ => Ok(()),
+        };
         for (old, assignments) in rows.chunks(size).zip(assignments.chunks(size)) {
-            if let Some(change) = self.batched_change(info, RowEvent::Update, old.len()).await {
+            check_first(total)?;
+            // A batch updates its rows in the order of their key.
+            if (!needs_one_statement || old.is_sorted_by_key(|it| info.sort_key(it)))
+                && let Some(change) = self.batched_change(info, RowEvent::Update, old.len()).await
+            {
                 let batch =
                     Batch { write: Write::Update { alias, assignments }, old, new: Vec::new() };
                 if let Some(done) = self.run_batch(info, change, batch).await? {
@@ -328,6 +348,7 @@ impl<H: Host> Run<'_, H> {
                 }
             }
             for (old, assignments) in old.iter().zip(assignments) {
+                check_first(total)?;
                 let Some(old) = self.current(info, old.clone()).await? else { continue };
                 let (done, _) = self
                     .update(info, (alias, fires_if_skipped), &old, assignments.to_vec())

@@ -1,8 +1,12 @@
 //! Finds the clauses of a query, or of the part of an UPDATE or DELETE that selects its rows. No I/O.
 
 use shardline_model::catalog::{Catalog, Table};
-use shardline_programs::tokens::parenthesized;
-use shardline_router::lexer::{Lexer, SqlMode, TokenKind, Tokens};
+use shardline_programs::tokens::{AGGREGATES, parenthesized, substitute};
+use shardline_router::{
+    lexer::{Lexer, SqlMode, TokenKind, Tokens},
+    naming::select_items,
+    write_statement::Sql,
+};
 use std::{iter::successors, ops::Range, sync::Arc};
 
 /// The keywords that may follow the table references, in their order.
@@ -167,6 +171,38 @@ impl<'q> Clauses<'q> {
         }
         all.extend((first < end).then_some(first..end));
         all
+    }
+
+    /// Moves the HAVING condition of a query without groups to WHERE. A server checks both for each row.
+    pub(crate) fn having_as_where(&self) -> Option<Sql> {
+        let (having, select) = (self.find(&["HAVING"])?, self.find(&["SELECT"])?);
+        let (tokens, filter, end) =
+            (&self.tokens, self.clause("WHERE"), self.clause("ORDER").start);
+        let aggregates = |at: usize| {
+            AGGREGATES.split_whitespace().any(|it| tokens.is_keyword(at, it))
+                && self.is(at + 1, TokenKind::LeftParen)
+        };
+        if self.find(&["GROUP"]).is_some()
+            || (select..filter.start.min(having)).chain(having..end).any(aggregates)
+        {
+            return None;
+        }
+
+        let head = self.text(select..tokens.len());
+        let items = select_items(head, tokens.mode)?;
+        let condition = substitute(self.text(having + 1..end), tokens.mode, |tokens, at| {
+            let name = tokens.identifier(at)?;
+            let is_alone = tokens.text(at.wrapping_sub(1)) != b"."
+                && !matches!(tokens.text(at + 1), b"." | b"(");
+            let item = items.iter().find(|it| {
+                is_alone && it.1.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(&name))
+            })?;
+            Some((1, Some([b"(", &head[item.0.clone()], b")"].concat())))
+        });
+        let own = if filter.start < having { self.text(filter.start + 1..having) } else { b"TRUE" };
+        let (before, after) =
+            (self.text(0..filter.start.min(having)), self.text(end..tokens.len()));
+        Some([before, b" WHERE (", own, b"\n) AND (", &condition, b"\n) ", after].concat())
     }
 
     /// Whether a subquery, or with `anywhere` a table reference too, may read a table.

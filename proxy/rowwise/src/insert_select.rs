@@ -1,7 +1,7 @@
 //! INSERT .. SELECT: reads the source in pages, and inserts its rows.
 
 use crate::{
-    BATCH_ROWS, Host, Outcome, Run, insert::new_rows, row::TableInfo,
+    BATCH_ROWS, Host, Outcome, Run, clauses::Clauses, insert::new_rows, row::TableInfo,
     source_columns::SourceColumns, sql::Expression, streaming::StreamedQuery,
 };
 use shardline_router::{shared_locks::with_shared_locks, write_statement::Insert};
@@ -14,6 +14,7 @@ impl<H: Host> Run<'_, H> {
         query: &[u8],
     ) -> Result<Outcome, H::Failure> {
         let mode = self.settings.mode;
+        let query = Clauses::of(query, mode).map_or(query, |it| it.tokens.sql);
         let query = self.unrounded_query(insert, query).await;
         let mut source = SourceColumns::of(&query, self.catalog, mode);
         let streamed = self.streamed_query(insert, &query, &source).await?;

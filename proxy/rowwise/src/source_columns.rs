@@ -1,30 +1,18 @@
 //! The columns of an INSERT .. SELECT's source that expressions outside its query read. They are selected
 //! with each row, and replaced by that row's values.
 
-use crate::{TypedValue, sql::is_numeric_operand};
+use crate::TypedValue;
 use shardline_model::catalog::{Catalog, Column, Table};
 use shardline_programs::{
+    place::Place,
     tokens::{column_names, follows_value, parenthesized, substitute},
-    value::{DataType, Storage},
+    value::DataType,
 };
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     write_statement::{Insert, Sql},
 };
 use std::{collections::BTreeSet, ops::Range};
-
-/// Where an expression has a column of the source.
-enum Place {
-    /// It is the whole expression.
-    Whole,
-    /// It is an operand of arithmetic, or is compared with an integer.
-    Operand,
-    /// It is a part of a concatenation.
-    Concatenated,
-    /// It is compared, so its collation matters.
-    Compared,
-    Other,
-}
 
 /// The source of one statement.
 pub(crate) struct SourceColumns<'c> {
@@ -136,7 +124,7 @@ impl<'c> SourceColumns<'c> {
                 && tokens.is_any_keyword(at.wrapping_sub(1), &["FROM", "JOIN"]);
             let is_column = is_of_source && !is_table && !is(last + 1, TokenKind::LeftParen);
             let text = (at..=last).flat_map(|at| tokens.text(at)).copied();
-            let new = is_column.then(|| replace(text.collect(), place(tokens, at..last + 1)));
+            let new = is_column.then(|| replace(text.collect(), Place::of(tokens, at..last + 1)));
             Some((last + 1 - at, new.flatten()))
         })
     }
@@ -184,11 +172,7 @@ impl SourceRow<'_> {
                 // Its type would come with the default collation.
                 _ if value.is_null_text() => "(NULL)".to_owned(),
                 (Place::Whole, Some(it)) => value.assigned(DataType::of(&it.column_type).storage()),
-                (Place::Operand, _) => format!("({})", value.operand()),
-                (Place::Concatenated, _) => format!("({})", value.assigned(Storage::Text)),
-                (Place::Whole | Place::Compared | Place::Other, _) => {
-                    format!("({})", value.json_argument())
-                }
+                _ => format!("({})", place.sql(&value)),
             };
             Some(sql.into())
         })
@@ -201,37 +185,6 @@ impl SourceRow<'_> {
             (*at, self.bind(sql, Some(table), Some(&table.columns[*at])))
         };
         Insert { on_duplicate: insert.on_duplicate.iter().map(bind).collect(), ..insert.clone() }
-    }
-}
-
-fn place(tokens: &Tokens<'_>, reference: Range<usize>) -> Place {
-    let is = |at: usize, kind| tokens.kind(at) == Some(kind);
-    let compares = |at: usize| {
-        matches!(tokens.text(at), b"=" | b"<>" | b"!=" | b"<" | b">" | b"<=" | b">=" | b"<=>")
-            || tokens.is_any_keyword(at, &["LIKE", "IN", "BETWEEN", "REGEXP", "RLIKE", "NOT"])
-    };
-    let before = reference.start.wrapping_sub(1);
-    let is_argument = (is(before, TokenKind::LeftParen) || is(before, TokenKind::Comma))
-        && (is(reference.end, TokenKind::RightParen) || is(reference.end, TokenKind::Comma));
-    let open = (0..reference.start).rfind(|at| {
-        is(*at, TokenKind::LeftParen) && at + parenthesized(tokens, *at) > reference.start
-    });
-
-    if (0..reference.start).all(|at| is(at, TokenKind::LeftParen))
-        && (reference.end..tokens.len()).all(|at| is(at, TokenKind::RightParen))
-    {
-        Place::Whole
-    } else if is_numeric_operand(tokens, &reference) {
-        Place::Operand
-    } else if compares(before) || compares(reference.end) {
-        Place::Compared
-    } else if is_argument
-        && open
-            .is_some_and(|it| tokens.is_any_keyword(it.wrapping_sub(1), &["CONCAT", "CONCAT_WS"]))
-    {
-        Place::Concatenated
-    } else {
-        Place::Other
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::Value;
 use shardline_model::catalog::{Column, Table};
 use shardline_programs::{
+    place::is_numeric_operand,
     tokens::{parenthesized, substitute},
     value::DataType,
 };
@@ -78,17 +79,6 @@ fn is_syntax(tokens: &Tokens<'_>, at: usize) -> bool {
             ) => true,
             _ => false,
         }
-}
-
-/// Whether these tokens are an operand of arithmetic, or are compared with an integer.
-pub(crate) fn is_numeric_operand(tokens: &Tokens<'_>, range: &Range<usize>) -> bool {
-    let is_operator =
-        |at: usize| matches!(tokens.text(at), b"+" | b"-" | b"*" | b"/" | b"%" | b"&" | b"|");
-    let compares =
-        matches!(tokens.text(range.end), b"=" | b"<>" | b"!=" | b"<" | b">" | b"<=" | b">=");
-    is_operator(range.start.wrapping_sub(1))
-        || is_operator(range.end)
-        || (compares && tokens.kind(range.end + 1) == Some(TokenKind::Integer))
 }
 
 /// Returns the SQL for a column's value in the form that these tokens need.

@@ -3,13 +3,15 @@
 //!
 //! The query that reads the rows leaves such expressions out, and each row evaluates them in its turn.
 
-use crate::{Host, Run, clauses::Clauses, source_columns::SourceColumns};
+use crate::{
+    Host, Run, change::restarted_function, clauses::Clauses, source_columns::SourceColumns,
+};
 use shardline_model::sql::quote_identifier;
 use shardline_programs::tokens::{AGGREGATES, parenthesized, substitute};
 use shardline_router::{
     lexer::{Lexer, TokenKind},
     naming::select_items,
-    write_plan::{ChangedState, positions},
+    write_plan::{ChangedState, batching::counts_rows, positions},
     write_statement::{Change, Insert, Sql},
 };
 use std::ops::Range;
@@ -71,7 +73,10 @@ impl<H: Host> Run<'_, H> {
         source: &SourceColumns<'_>,
     ) -> Result<Option<StreamedQuery>, H::Failure> {
         let Some(state) = &self.plan.changed_state else { return Ok(None) };
-        let query = Clauses::of(query, self.settings.mode);
+        let mode = self.settings.mode;
+        let has_counter = counts_rows(query, mode);
+        let filtered = Clauses::of(query, mode).and_then(|it| it.having_as_where());
+        let query = Clauses::of(filtered.as_deref().unwrap_or(query), mode);
         let query =
             query.filter(|it| it.find(&BUFFERING).is_none() && !it.reads(&insert.table, true));
         let Some((query, select)) = query.and_then(|it| it.find(&["SELECT"]).map(|at| (it, at)))
@@ -104,6 +109,11 @@ impl<H: Host> Run<'_, H> {
         }
         for deferred in items.iter_mut().map(|it| &mut it.1).chain(&mut filter.condition) {
             *deferred = self.with_numeric_arguments(state, deferred).await?;
+        }
+        if has_counter
+            && (filter.condition.is_some() || items.iter().any(|it| counts_rows(&it.1, mode)))
+        {
+            return Err(restarted_function().into());
         }
         let is_needed = !items.is_empty() || filter.condition.is_some();
         Ok(is_needed.then_some(StreamedQuery { query: sql, items, filter }))

@@ -212,6 +212,9 @@ impl Session {
             done = Box::pin(self.exec.handle_deadlock(done)).await;
             self.exec.registration.kill.rearm();
         }
+        if done.is_err() {
+            self.exec.values_mut().row_count = -1;
+        }
         self.sync_entered_shards_within(is_in_compound);
         let held = self.exec.client.connection().take_held();
         // After an overflow the client may have part of the response, so no handler may run.

@@ -373,6 +373,17 @@ pub(crate) fn numbers_rows(pieces: &Pieces<'_>) -> bool {
     has_special_words(pieces) && calls(pieces, 0..pieces.len(), &["ROWNUM"]).is_some()
 }
 
+/// Whether a statement calls RAND() with a seed that starts a sequence.
+pub(crate) fn has_seeded_rand(pieces: &Pieces<'_>) -> bool {
+    (0..pieces.len()).any(|index| {
+        pieces.is(index + 1, TokenKind::LeftParen)
+            && pieces.is_word(index, "RAND")
+            && !pieces.is(index + 2, TokenKind::RightParen)
+            // A column argument reseeds on every row.
+            && (pieces.identifier(index + 2).is_none() || pieces.is(index + 3, TokenKind::LeftParen))
+    })
+}
+
 /// Refuses functions with row-to-row state, such as seeded RAND(): each shard would restart it.
 pub(crate) fn refuse_stateful_functions(pieces: &Pieces<'_>) -> Result<(), Refusal> {
     if numbers_rows(pieces) || sets_insert_id(pieces) {
@@ -381,14 +392,7 @@ pub(crate) fn refuse_stateful_functions(pieces: &Pieces<'_>) -> Result<(), Refus
             "add a shard key value to the WHERE clause",
         ));
     }
-    let is_seeded = |index: usize| {
-        pieces.is(index + 1, TokenKind::LeftParen)
-            && pieces.is_word(index, "RAND")
-            && !pieces.is(index + 2, TokenKind::RightParen)
-            // A column argument reseeds on every row.
-            && (pieces.identifier(index + 2).is_none() || pieces.is(index + 3, TokenKind::LeftParen))
-    };
-    if !(0..pieces.len()).any(is_seeded) {
+    if !has_seeded_rand(pieces) {
         return Ok(());
     }
     Err(Refusal::not_supported(

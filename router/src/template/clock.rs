@@ -21,7 +21,7 @@ impl Template {
 }
 
 /// Whether a default, ON UPDATE or trigger may store the time. The catalog records only defaults.
-fn may_take_time(column: &Column) -> bool {
+pub(crate) fn may_take_time(column: &Column) -> bool {
     ["timestamp", "datetime"].iter().any(|kind| column.column_type.starts_with(kind))
         || column.default.as_ref().is_some_and(|default| default.contains('('))
 }

@@ -20,8 +20,14 @@ const ALIAS_BYTES_MAX: usize = 255;
 pub(crate) fn alias(pieces: &Pieces<'_>, item: &Range<usize>) -> Edit {
     let bytes = pieces.start_of(item.start)..pieces.end_of(item.end);
     let name = pieces.sql.get(bytes).unwrap_or_default();
+    // A name has only characters of `utf8mb3`. A server shows the others as question marks.
+    let narrow = str::from_utf8(name).ok().filter(|_| pieces.mode.utf8).map(|name| {
+        let mut name = name.replace(|it: char| it.len_utf8() == 4, "?");
+        name.truncate(name.floor_char_boundary(ALIAS_BYTES_MAX));
+        name
+    });
     let mut text = b"AS `".to_vec();
-    for &byte in name.iter().take(ALIAS_BYTES_MAX) {
+    for &byte in narrow.as_ref().map_or(name, String::as_bytes).iter().take(ALIAS_BYTES_MAX) {
         text.extend_from_slice(if byte == b'`' { b"``" } else { std::slice::from_ref(&byte) });
     }
     text.push(b'`');

@@ -95,6 +95,12 @@ pub fn deletes_in_order(table: &Table, catalog: &Catalog) -> bool {
         || !restricting.is_disjoint(&changed)
 }
 
+/// Whether an expression would start again in each statement: it has `ROWNUM()`, or `RAND()` with a seed.
+pub fn counts_rows(sql: &[u8], mode: SqlMode) -> bool {
+    Pieces::of(sql, mode)
+        .is_ok_and(|it| functions::numbers_rows(&it) || functions::has_seeded_rand(&it))
+}
+
 /// Whether a trigger could change an expression's value: it reads a user variable or a table.
 pub fn reads_shared_state(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
     let reads = |it: Pieces<'_>| {

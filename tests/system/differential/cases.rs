@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = &[
     ("triggers", include_str!("cases/triggers.sql")),
     ("batches", include_str!("cases/batches.sql")),
     ("streaming", include_str!("cases/streaming.sql")),
+    ("writing_functions", include_str!("cases/writing_functions.sql")),
     ("conversions", include_str!("cases/conversions.sql")),
     ("charsets", include_str!("cases/charsets.sql")),
     ("errors", include_str!("cases/errors.sql")),

@@ -1,12 +1,12 @@
 //! Compiles the calls in an expression into steps that keep SQL's short-circuit evaluation. An operand
 //! that decides whether a call happens is evaluated once and replaced by its value.
 
-use super::{Calls, Program, Step, Template};
-use crate::tokens::{AGGREGATES, follows_value, parenthesized};
-use shardline_router::{
-    lexer::{TokenKind, Tokens},
-    write_statement::Sql,
+use super::{Calls, Program, RowInput, Step, Template};
+use crate::{
+    place::Place,
+    tokens::{AGGREGATES, follows_value, parenthesized},
 };
+use shardline_router::lexer::{TokenKind, Tokens};
 use std::{collections::BTreeSet, iter::successors, ops::Range};
 
 /// Maximum nesting of expressions, which bounds the recursion.
@@ -25,8 +25,7 @@ pub(super) struct Compiler<'c> {
     holes: Vec<(Range<usize>, usize)>,
     /// The bytes of each call, with its slot.
     call_places: Vec<(Range<usize>, usize)>,
-    /// The slots that the row fills, with their select items.
-    inputs: Vec<(usize, Sql)>,
+    inputs: Vec<RowInput>,
     depth: usize,
 }
 
@@ -49,7 +48,7 @@ impl<'c> Compiler<'c> {
     }
 
     /// Returns the program for these bytes, and its inputs.
-    pub(super) fn finish(mut self, bytes: Range<usize>) -> (Program, Vec<(usize, Sql)>) {
+    pub(super) fn finish(mut self, bytes: Range<usize>) -> (Program, Vec<RowInput>) {
         self.program.result = self.template(bytes, &self.holes);
         (self.program, self.inputs)
     }
@@ -315,14 +314,12 @@ impl<'c> Compiler<'c> {
             signs.iter().any(|sign| self.is(at, *sign))
                 || self.is_word(at, "LIKE IN BETWEEN REGEXP RLIKE NOT")
         };
-        let text = &self.tokens.sql[self.bytes(&range)];
-        let collation =
-            match is_operand && (compares(range.start.wrapping_sub(1)) || compares(range.end)) {
-                true => [b"COLLATION(", text, b")"].concat(),
-                false => b"NULL".to_vec(),
-            };
+        let needs_collation =
+            is_operand && (compares(range.start.wrapping_sub(1)) || compares(range.end));
+        let (text, place) =
+            (self.tokens.sql[self.bytes(&range)].to_vec(), Place::of(self.tokens, range.clone()));
         let slot = self.replace(&range);
-        self.inputs.push((slot, [text, b",", &collation, b","].concat()));
+        self.inputs.push(RowInput { slot, place, text, needs_collation });
     }
 
     fn skip_unless(&mut self, condition: Template) -> usize {

@@ -4,6 +4,7 @@ use super::{Cell, Interpreter, as_query, with_subquery_locks};
 use crate::{
     Host, StepError,
     calls::{self, MARKER, Program, RowItem, Step, Template},
+    place::Place,
     value::{ResultFormat, TypedValue, Value},
 };
 use bytes::Bytes;
@@ -21,6 +22,10 @@ type Conversions = Vec<Option<String>>;
 
 fn typed(conversion: &Option<String>, value: &str) -> String {
     conversion.as_ref().map_or_else(|| value.to_owned(), |it| format!("{it}({value})"))
+}
+
+fn is_marker(column: &ColumnDefinition) -> bool {
+    column.name == MARKER.as_bytes()
 }
 
 fn nulls(conversions: &Conversions) -> Vec<String> {
@@ -146,12 +151,26 @@ impl<H: Host> Interpreter<'_, H> {
         let empty: Vec<_> = conversions.iter().map(nulls).collect();
         let format =
             ResultFormat { is_binary: protocol == Protocol::Binary, keeps_charsets: false };
-        let query = calls::row_query(sql, self.mode(), items, &empty);
-        let read = self.host.query(&query, Some(format), context).await?;
+        let query = calls::row_query(sql, self.mode(), items, &empty, &[]);
+        let mut read = self.host.query(&query, Some(format), context).await?;
+        let markers = read.columns.iter().enumerate().filter(|(_, it)| is_marker(it)).zip(items);
+        let inputs = markers.flat_map(|((at, _), item)| {
+            read.columns[at + 1..].iter().step_by(2).take(item.inputs.len())
+        });
+        let are_floats = Vec::from_iter(inputs.map(|it| it.kind == ColumnType::Float));
+        if !format.is_binary && are_floats.contains(&true) {
+            let query = calls::row_query(sql, self.mode(), items, &empty, &are_floats);
+            read.rows = self.host.query(&query, Some(format), context).await?.rows;
+        }
+        let mut numeric = Vec::new();
+        for item in items {
+            numeric.push(self.numeric_arguments(&item.program).await?);
+        }
+
         let mut warnings = self.host.diagnostics().clone();
-        let is_marker = |column: &ColumnDefinition| column.name == MARKER.as_bytes();
         let (mut result, mut places) = (TextResult::default(), Vec::new());
-        let (mut at, mut rest) = (0, items.iter().zip(conversions.iter().zip(&empty)));
+        let (mut at, mut rest) =
+            (0, items.iter().zip(conversions.iter().zip(&empty).zip(&numeric)));
         while let Some(column) = read.columns.get(at) {
             let item = is_marker(column).then(|| rest.next()).flatten();
             at += item.map_or(0, |(item, _)| 1 + 2 * item.inputs.len());
@@ -162,20 +181,28 @@ impl<H: Host> Interpreter<'_, H> {
         for row in &read.rows {
             let mut values = Vec::new();
             for ((at, item), known) in places.iter().zip(&mut result.columns) {
-                let Some((item, (conversions, empty))) = item else {
+                let Some((item, ((conversions, empty), numeric))) = item else {
                     values.push(row[*at].clone());
                     continue;
                 };
                 let mut slots = Vec::clone(empty);
-                for (input, slot) in (at - 2 * item.inputs.len()..).step_by(2).zip(&item.inputs) {
-                    let collation =
-                        row[input + 1].as_deref().and_then(|it| str::from_utf8(it).ok());
-                    let value =
-                        TypedValue::of_result(&read.columns[input], row[input].as_deref(), None);
-                    slots[*slot] = value.collated(collation).typed();
+                for (at, input) in (at - 2 * item.inputs.len()..).step_by(2).zip(&item.inputs) {
+                    let collation = row[at + 1].as_deref().and_then(|it| str::from_utf8(it).ok());
+                    let catalog = self.host.catalog();
+                    let value = TypedValue::of_result(
+                        &read.columns[at],
+                        row[at].as_deref(),
+                        Some(&catalog),
+                    );
+                    let value = value.collated(collation);
+                    slots[input.slot] = match input.place {
+                        _ if numeric.contains(&input.slot) => Place::Operand.sql(&value),
+                        place @ (Place::Operand | Place::Text) => place.sql(&value),
+                        Place::Whole | Place::Compared | Place::Other => value.typed(),
+                    };
                 }
                 self.run_steps(&item.program, conversions, &mut slots, context).await?;
-                values.push(self.item_value(item, &slots, known, context).await?);
+                values.push(self.item_value(item, &slots, known, format, context).await?);
                 warnings.append(self.host.diagnostics());
             }
             result.rows.push(values);
@@ -185,12 +212,26 @@ impl<H: Host> Interpreter<'_, H> {
         Ok(result)
     }
 
+    /// Returns the slots that are whole arguments of numeric parameters.
+    async fn numeric_arguments(&mut self, program: &Program) -> Result<Vec<usize>, StepError> {
+        let mut slots = Vec::new();
+        for step in &program.steps {
+            let Step::Call(_, name, arguments) = step else { continue };
+            let procedure = self.function(name).await?.procedure;
+            let numeric =
+                arguments.iter().zip(&procedure.variables).filter(|it| it.1.kind.is_numeric());
+            slots.extend(numeric.filter_map(|(argument, _)| argument.only_slot()));
+        }
+        Ok(slots)
+    }
+
     /// Evaluates an item whose calls are made. Widens `known` if the type depends on the value.
     async fn item_value(
         &mut self,
         item: &RowItem,
         slots: &[String],
         known: &mut ColumnDefinition,
+        format: ResultFormat,
         context: H::Context,
     ) -> Result<Option<Bytes>, StepError> {
         let mut value = item.program.result.fill(slots);
@@ -200,10 +241,12 @@ impl<H: Host> Interpreter<'_, H> {
             value = [b"CAST(", &value[..], scale.as_bytes()].concat();
         }
         let query = [b"SELECT ", &value[..]].concat();
-        let run = async |host: &mut H, sql: &[u8]| Interpreter::new(host).rows(sql, context).await;
+        let run = async |host: &mut H, sql: &[u8]| host.query(sql, Some(format), context).await;
         let rows = Box::pin(with_subquery_locks(self.host, (&query, context), run)).await?;
         let Cell { column, value } = Cell::only(rows)?;
-        if !item.has_fixed_type && value.is_some() && column.length >= known.length {
+        // Only its own definition tells whether a `BIT` value is in bytes or in digits.
+        let is_wider = !item.has_fixed_type && column.length >= known.length;
+        if value.is_some() && (is_wider || known.kind == ColumnType::Bit) {
             *known = ColumnDefinition { name: known.name.clone(), ..column };
         }
         Ok(value)

@@ -240,7 +240,10 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     /// Returns the definition of a function that the session may call.
-    async fn function(&mut self, name: &TableName) -> Result<ProcedureDefinition, StepError> {
+    pub(super) async fn function(
+        &mut self,
+        name: &TableName,
+    ) -> Result<ProcedureDefinition, StepError> {
         let definer: Option<Definer> =
             self.host.catalog().function(&name.database, &name.table).and_then(|it| it.definer);
         self.host.check_execute(name, definer.as_ref())?;

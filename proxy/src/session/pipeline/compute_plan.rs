@@ -207,7 +207,7 @@ impl Session {
             {
                 Box::pin(self.fall_back_to_steps(*statement, error, self.exec.catalog())).await
             }
-            done => done,
+            done => super::first_error::correct(self, *statement, done).await,
         }
     }
 }

@@ -176,12 +176,8 @@ impl Session {
             for part in write.statements() {
                 self.exec.connections.written_mut().note(part.shard, &noted)?;
             }
-            return match Box::pin(self.exec.run_write(write, statement.position, catalog)).await {
-                Err(Failure::Sql(error)) if first_error::is_uncertain(write, &error) => {
-                    Box::pin(first_error::find(self, statement, error)).await
-                }
-                done => done,
-            };
+            let done = Box::pin(self.exec.run_write(write, statement.position, catalog)).await;
+            return first_error::correct(self, statement, done).await;
         };
         let traits = StatementTraits {
             writes: true,

@@ -87,6 +87,11 @@ impl Session {
         statement: Statement<'_>,
         catalog: Arc<Catalog>,
     ) -> Result<(), Failure> {
+        // A view has no triggers or keys of its own, and the steps would turn off those of its table.
+        if plan.changes.iter().any(|it| it.table.is_view()) {
+            return Box::pin(self.run_with_inlined_views(statement, catalog)).await;
+        }
+
         let sql = self.with_literals(&statement)?;
         let write = WriteStatement::of(&sql, &self.view(), &catalog);
         let Some(write) = write.filter(|_| !statement.context.is_write_step()) else {
@@ -144,8 +149,7 @@ impl Session {
     ) -> Result<(), Failure> {
         let tables = || request.plan.changes.iter().map(|it| &it.table);
         let observed = self.exec.observed.clone();
-        let is_pinned = tables().any(|it| !it.triggers().is_empty() || it.depends_on_session())
-            && self.exec.variables.pin_timestamp()?;
+        let is_pinned = request.plan.reads_clock && self.exec.variables.pin_timestamp()?;
         let scope = self.begin_scope()?;
         let outer_zone = self.programs.replace_next_zone(None);
 

@@ -52,9 +52,13 @@ impl Session {
     ) -> Result<(), Failure> {
         let is_query = Lexer::tokenize(statement.sql, self.exec.mode())
             .is_ok_and(|tokens| tokens.is_keyword(0, "SELECT"));
+        let is_pinned = self.exec.variables.pin_timestamp()?;
         let outer = (is_query && self.open_scopes == 0)
             .then(|| self.programs.begin_subqueries(SubqueryReads::Snapshot));
         let done = self.run_with_calls(statement, error, catalog).await;
+        if is_pinned {
+            self.exec.variables.unpin_timestamp();
+        }
         outer.into_iter().for_each(|outer| self.programs.end_subqueries(outer));
         done.map_err(|failure| match failure {
             Failure::Sql(error) if lacks_conversion(&error) => {

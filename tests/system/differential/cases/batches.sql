@@ -181,3 +181,7 @@ INSERT INTO voucher VALUES (6, 1, 0), (7, 2, 0);
 INSERT INTO voucher VALUES (8, 1, 0), (2, 5, 0), (9, 1, NULL), (10, 3, 1000);
 COMMIT;
 SELECT * FROM voucher ORDER BY id;
+CREATE TABLE stub (id INT PRIMARY KEY, n TINYINT, rest INT AS (n MOD 7) STORED) /*!999999 SHARD BY HASH (rest) */;
+INSERT INTO stub (id, n) VALUES (1, 1);
+#! error 1062
+INSERT INTO stub (id, n) VALUES (1, 2), (2, 1000);
