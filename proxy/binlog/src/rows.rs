@@ -2,6 +2,8 @@
 
 mod encode;
 
+pub use encode::{EncodedChange, EncodedImage};
+
 use crate::{
     change_log::{put_sized, take_sized},
     compress,

@@ -11,6 +11,7 @@ mod keys;
 mod order;
 
 mod combine;
+mod net_changes;
 mod writer;
 
 mod retention;

@@ -1,6 +1,6 @@
 //! Splits, narrows and encodes rows events, without converting their values.
 
-use super::{ChangeKind, NO_FOREIGN_KEY_CHECKS, RowImages, Rows, STATEMENT_END};
+use super::{ChangeKind, NO_FOREIGN_KEY_CHECKS, Row, Rows, STATEMENT_END};
 use crate::{
     control::Family,
     encode::{bitmap, lenenc},
@@ -14,22 +14,69 @@ use bytes::Bytes;
 /// `RELAXED_UNIQUE_CHECKS_F`.
 const RELAXED_UNIQUE_CHECKS: u16 = 4;
 
+/// One image of a row, from which an event can be built again.
+#[derive(Clone, Debug)]
+pub struct EncodedImage {
+    /// Its values.
+    pub row: Row,
+    present: Vec<u8>,
+    data: Bytes,
+}
+
+/// The images of one row change.
+#[derive(Clone, Debug)]
+pub struct EncodedChange {
+    /// `None` for an insert.
+    pub before: Option<EncodedImage>,
+    /// `None` for a delete.
+    pub after: Option<EncodedImage>,
+}
+
 impl Rows {
     /// Returns the encoded rows that have not been read yet.
     pub fn encoded(&self) -> Bytes {
         self.data.clone().rest()
     }
 
-    /// Returns each row, with an event that holds only that row.
-    pub fn split(&self) -> Result<Vec<(RowImages, Rows)>, DecodeError> {
-        let (mut rest, mut rows) = (self.clone(), Vec::new());
+    /// Returns the change of each row.
+    pub fn split(&self) -> Result<Vec<EncodedChange>, DecodeError> {
+        let (mut rest, mut changes) = (self.clone(), Vec::new());
         while !rest.data.is_empty() {
-            let from = rest.encoded();
-            let images = rest.images()?;
-            let data = Reader::new(from.slice(..from.len() - rest.data.remaining()));
-            rows.push((images, Rows { data, ..self.clone() }));
+            let first = Some(rest.encoded_image(false)?);
+            changes.push(match self.change {
+                ChangeKind::Insert => EncodedChange { before: None, after: first },
+                ChangeKind::Delete => EncodedChange { before: first, after: None },
+                ChangeKind::Update => {
+                    EncodedChange { before: first, after: Some(rest.encoded_image(true)?) }
+                }
+            });
         }
-        Ok(rows)
+        Ok(changes)
+    }
+
+    fn encoded_image(&mut self, is_second: bool) -> Result<EncodedImage, DecodeError> {
+        let from = self.encoded();
+        let row = self.image(is_second)?;
+        let data = from.slice(..from.len() - self.data.remaining());
+        if data.is_empty() {
+            return Err(DecodeError::Invalid { field: "empty row image" });
+        }
+        let present = if is_second { &self.second } else { &self.first }.clone();
+        Ok(EncodedImage { row, present, data })
+    }
+
+    /// Returns an event of the same table with one change; `None` if that has no image.
+    pub fn with_change(&self, EncodedChange { before, after }: EncodedChange) -> Option<Self> {
+        let (change, first, second, data) = match (before, after) {
+            (None, None) => return None,
+            (None, Some(new)) => (ChangeKind::Insert, new.present, Vec::new(), new.data),
+            (Some(old), None) => (ChangeKind::Delete, old.present, Vec::new(), old.data),
+            (Some(old), Some(new)) => {
+                (ChangeKind::Update, old.present, new.present, [old.data, new.data].concat().into())
+            }
+        };
+        let (table, flags) = (self.table.clone(), self.flags);
+        Some(Self { table, change, flags, first, second, data: Reader::new(data) })
     }
 
     /// Returns the type code of the event that [`Self::encode`] writes.

@@ -1,16 +1,12 @@
 //! Combines the shards' parts of a distributed transaction into one list of changes. No I/O.
 
-use crate::merger::{
-    entry::Change,
-    keys::{Precision, TableKeys},
-};
-use foldhash::{HashMap, HashSet};
-use shardline_binlog::{ChangeKind, DecodeError, Row};
+use crate::merger::{entry::Change, net_changes};
+use foldhash::HashMap;
+use shardline_binlog::{ChangeKind, DecodeError};
 use shardline_model::{
     catalog::{Catalog, TableKind},
     id::ShardId,
 };
-use std::collections::VecDeque;
 
 /// Returns the changes in an order in which one server can apply them.
 pub(crate) fn combine(
@@ -21,10 +17,20 @@ pub(crate) fn combine(
         let (earlier, rest) = parts.split_at_mut(later);
         drop_copies(earlier, &mut rest[0]);
     }
-    match may_share_values(&parts) {
-        true => interleave(parts, catalog),
-        false => Ok(parts.into_iter().flatten().collect()),
+
+    for sample in tables_with_unchecked_order(&parts, catalog) {
+        let is_own = |change: &Change| change.is_of_same_table(&sample);
+        let own = parts.iter().map(|part| Vec::from_iter(part.iter().filter(|it| is_own(it))));
+        let Some(net) = net_changes::if_needed(&Vec::from_iter(own), catalog)? else { continue };
+
+        let first =
+            parts.iter().enumerate().find_map(|(at, it)| Some((at, it.iter().position(is_own)?)));
+        parts.iter_mut().for_each(|part| part.retain(|it| !is_own(it)));
+        if let Some((part, at)) = first {
+            parts[part].splice(at..at, net);
+        }
     }
+    Ok(parts.into_iter().flatten().collect())
 }
 
 /// Removes a part's changes of broadcast tables that an earlier part has too. Only copies of a table
@@ -62,124 +68,41 @@ pub(crate) fn drop_unlinked_copies(changes: &mut Vec<Change>, shard: ShardId, ca
     });
 }
 
-/// Whether one part may free a key value that another part takes.
-fn may_share_values(parts: &[Vec<Change>]) -> bool {
-    let mut tables: HashMap<(&str, &str), (usize, bool, [bool; 2])> = HashMap::default();
-    for (at, part) in parts.iter().enumerate().filter(|_| parts.len() > 1) {
-        for change in part {
-            let table = change.rows.table();
-            let (first, is_shared, [frees, takes]) =
-                tables.entry((&table.database, &table.table)).or_insert((at, false, [false; 2]));
-            *is_shared |= *first != at;
-            *frees |= change.rows.change() != ChangeKind::Insert;
-            *takes |= change.rows.change() != ChangeKind::Delete;
-        }
-    }
-    tables.values().any(|(_, is_shared, [frees, takes])| *is_shared && *frees && *takes)
+/// What a transaction does to one table.
+struct TableUse<'c> {
+    sample: &'c Change,
+    first_part: usize,
+    has_several_parts: bool,
+    frees: bool,
+    takes: bool,
 }
 
-/// The key values that one row change frees and takes.
-#[derive(Debug, Default)]
-struct Step {
-    frees: Vec<u64>,
-    takes: Vec<u64>,
-}
-
-fn steps(part: &[Change], catalog: &Catalog) -> Result<VecDeque<Step>, DecodeError> {
-    let mut steps = VecDeque::new();
-    for change in part {
-        let keys = TableKeys::new(change.rows.table(), catalog);
-        let hashes = |row: Option<Row>| {
-            row.map(|row| keys.hashes(&row, Precision::Folded).collect::<Vec<_>>())
-        };
-        for images in change.rows.clone() {
-            let images = images?;
-            let [before, after] =
-                [images.before, images.after].map(|it| hashes(it).unwrap_or_default());
-            let only = |own: &[u64], other: &[u64]| {
-                own.iter().copied().filter(|it| !other.contains(it)).collect()
+/// Returns a change of each table in which a row may take a key value that another frees, while no
+/// server has checked their order: the rows are on different shards, or the key is a global index.
+fn tables_with_unchecked_order(parts: &[Vec<Change>], catalog: &Catalog) -> Vec<Change> {
+    let mut tables: HashMap<(&str, &str), TableUse<'_>> = HashMap::default();
+    for (at, part) in parts.iter().enumerate() {
+        for sample in part {
+            let table = sample.rows.table();
+            let first = TableUse {
+                sample,
+                first_part: at,
+                has_several_parts: false,
+                frees: false,
+                takes: false,
             };
-            steps.push_back(Step { frees: only(&before, &after), takes: only(&after, &before) });
+            let used = tables.entry((&table.database, &table.table)).or_insert(first);
+            used.has_several_parts |= used.first_part != at;
+            used.frees |= sample.rows.change() != ChangeKind::Insert;
+            used.takes |= sample.rows.change() != ChangeKind::Delete;
         }
     }
-    Ok(steps)
-}
 
-/// Orders the rows so that a key value is freed on one shard before it is taken on another, as when
-/// an UPDATE changes a shard key.
-fn interleave(parts: Vec<Vec<Change>>, catalog: &Catalog) -> Result<Vec<Change>, DecodeError> {
-    let steps = parts.iter().map(|part| steps(part, catalog)).collect::<Result<_, _>>()?;
-    let order = schedule(steps);
-    if order.is_sorted() {
-        return Ok(parts.into_iter().flatten().collect());
-    }
-    let mut rows = Vec::new();
-    for part in parts {
-        let mut single = VecDeque::new();
-        for change in part {
-            let split = change.rows.split()?.into_iter();
-            single.extend(split.map(|(_, rows)| Change { rows, ..change.clone() }));
-        }
-        rows.push(single);
-    }
-    Ok(order.into_iter().filter_map(|part| rows[part].pop_front()).collect())
-}
-
-/// Returns the part of each step, in the order in which to apply them.
-fn schedule(mut parts: Vec<VecDeque<Step>>) -> Vec<usize> {
-    // How many steps on a value remain in each part, and in all.
-    let (mut own, mut all) =
-        (HashMap::<(usize, u64), usize>::default(), HashMap::<u64, usize>::default());
-    let mut held = HashSet::default();
-    for (at, step) in
-        parts.iter().enumerate().flat_map(|(at, it)| it.iter().map(move |it| (at, it)))
-    {
-        held.extend(step.frees.iter().filter(|value| !own.contains_key(&(at, **value))));
-        for value in step.frees.iter().chain(&step.takes) {
-            *own.entry((at, *value)).or_default() += 1;
-            *all.entry(*value).or_default() += 1;
-        }
-    }
-    let mut order = Vec::new();
-    loop {
-        // A part that keeps a value must take it last.
-        let is_free = |at: usize, value: &u64| {
-            !held.contains(value) && (own[&(at, *value)] > 1 || all[value] == 1)
-        };
-        let mut open = (0..parts.len()).filter(|at| !parts[*at].is_empty());
-        let ready = open.clone().find(|at| parts[*at][0].takes.iter().all(|it| is_free(*at, it)));
-        let Some(at) = ready.or_else(|| open.next()) else { return order };
-        let step = parts[at].pop_front().unwrap_or_default();
-        for value in step.frees.iter().chain(&step.takes) {
-            own.entry((at, *value)).and_modify(|count| *count -= 1);
-            all.entry(*value).and_modify(|count| *count -= 1);
-            held.remove(value);
-        }
-        held.extend(step.takes);
-        order.push(at);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Each step is `+` or `-` and a digit.
-    fn scheduled(parts: &[&str]) -> Vec<usize> {
-        let step = |text: &str| match (text.starts_with('+'), vec![u64::from(text.as_bytes()[1])]) {
-            (true, takes) => Step { takes, ..Step::default() },
-            (false, frees) => Step { frees, ..Step::default() },
-        };
-        schedule(parts.iter().map(|part| part.split(' ').map(step).collect()).collect())
-    }
-
-    #[test]
-    fn a_value_is_freed_before_it_is_taken() {
-        assert_eq!(scheduled(&["+1", "-1"]), [1, 0]);
-        assert_eq!(scheduled(&["-1 +2", "-2 +1"]), [0, 1, 0, 1]);
-        assert_eq!(scheduled(&["-1 +1", "+1 -1"]), [0, 1, 1, 0]);
-        assert_eq!(scheduled(&["+1", "+1 -1"]), [1, 1, 0]);
-        // Values that only the merger takes for equal do not block it.
-        assert_eq!(scheduled(&["+1", "+1"]), [0, 1]);
-    }
+    let has_global_key = |(database, name): (&str, &str)| {
+        let table = catalog.table(database, name);
+        table.is_some_and(|it| catalog.unique_global_indexes(it.id).next().is_some())
+    };
+    tables
+        .retain(|name, it| it.frees && it.takes && (it.has_several_parts || has_global_key(*name)));
+    tables.into_values().map(|it| it.sample.clone()).collect()
 }

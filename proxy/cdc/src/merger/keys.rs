@@ -6,6 +6,7 @@ use foldhash::{HashSet, fast::FixedState};
 use shardline_binlog::{Row, TableMap, Value, table_map::BINARY};
 use shardline_model::catalog::Catalog;
 use std::hash::{BuildHasher, Hash, Hasher};
+use xxhash_rust::xxh3::Xxh3;
 
 /// How strings are compared. The merger knows no collations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,63 +20,121 @@ pub(crate) enum Precision {
     Exact,
 }
 
+/// A column of a key.
+#[derive(Clone, Copy, Debug, Hash)]
+struct KeyPart {
+    column: usize,
+    /// The prefix length in characters; 0 for the whole value.
+    prefix: usize,
+}
+
 /// The primary and unique keys of one table.
 #[derive(Debug)]
 pub(crate) struct TableKeys<'t> {
     table: &'t TableMap,
-    /// The positions of each key's columns. A table without a known key has one of no columns.
-    keys: Vec<Vec<usize>>,
+    /// The primary key comes first. It has no parts if the table has none.
+    keys: Vec<Vec<KeyPart>>,
 }
 
 impl<'t> TableKeys<'t> {
     pub(crate) fn new(table: &'t TableMap, catalog: &Catalog) -> Self {
-        let columns = || table.columns.iter();
-        let primary = columns().enumerate().filter(|(_, it)| it.primary.is_some());
-        let mut keys = vec![primary.map(|(at, _)| at).collect::<Vec<_>>()];
-        if let Some(known) = catalog.table(&table.database, &table.table) {
-            let local = known.unique_keys.iter().filter(|key| key.name != "PRIMARY");
-            let global = catalog.unique_global_indexes(known.id).filter(|it| !it.is_primary());
-            let position = |name: &String| {
-                columns()
-                    .position(|it| it.name.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(name)))
-            };
-            let names = local.map(|key| &key.columns).chain(global.map(|index| &index.columns));
-            keys.extend(names.map(|names| names.iter().filter_map(position).collect()));
+        let primary = table.columns.iter().enumerate().filter_map(|(column, it)| {
+            Some(KeyPart { column, prefix: it.primary?.prefix as usize })
+        });
+        let mut keys = vec![primary.collect()];
+        let Some(known) = catalog.table(&table.database, &table.table) else {
+            return Self { table, keys };
+        };
+
+        let part = |name: &str, prefix: u32| {
+            let mut names = table.columns.iter().map(|it| it.name.as_deref().unwrap_or_default());
+            let column = names.position(|it| it.eq_ignore_ascii_case(name))?;
+            Some(KeyPart { column, prefix: prefix as usize })
+        };
+        for key in known.unique_keys.iter().filter(|key| key.name != "PRIMARY") {
+            keys.push(key.columns.iter().filter_map(|name| part(name, 0)).collect());
+        }
+        for index in catalog.unique_global_indexes(known.id).filter(|it| !it.is_primary()) {
+            let names = index.columns.iter().enumerate();
+            keys.push(names.filter_map(|(at, name)| part(name, index.part(at).prefix())).collect());
         }
         Self { table, keys }
     }
 
     /// Returns the hashes of a row's key values, except those with a NULL.
     pub(crate) fn hashes(&self, row: &Row, precision: Precision) -> impl Iterator<Item = u64> {
-        self.keys.iter().filter_map(move |key| {
-            let mut hasher = FixedState::default().build_hasher();
-            (&self.table.database, &self.table.table, key).hash(&mut hasher);
-            if key.is_empty() && precision == Precision::Exact {
-                row.iter().flatten().for_each(|value| value.hash_bits(&mut hasher));
+        self.keys.iter().filter_map(move |key| self.hash(key, row, precision))
+    }
+
+    /// Like [`Self::hashes`], for the keys in which the row differs from `other`.
+    pub(crate) fn differing(
+        &self,
+        row: &Row,
+        other: Option<&Row>,
+        precision: Precision,
+    ) -> Vec<u64> {
+        let differs = |key: &&Vec<KeyPart>| {
+            other
+                .is_none_or(|other| key.iter().any(|it| row.get(it.column) != other.get(it.column)))
+        };
+        let keys = self.keys.iter().filter(|key| !key.is_empty()).filter(differs);
+        keys.filter_map(|key| self.hash(key, row, precision)).collect()
+    }
+
+    /// Returns a hash that identifies a row among those of its shard.
+    pub(crate) fn identity(&self, row: &Row) -> u128 {
+        let mut hasher = Xxh3::new();
+        let primary = &self.keys[0];
+        let is_part = |at: usize| primary.is_empty() || primary.iter().any(|it| it.column == at);
+        for (_, value) in row.iter().enumerate().filter(|(at, _)| is_part(*at)) {
+            value.iter().for_each(|it| it.hash_bits(&mut hasher));
+        }
+        hasher.digest128()
+    }
+
+    /// Whether [`Precision::Folded`] finds every value that a collation takes for one of the row's.
+    pub(crate) fn is_ascii(&self, row: &Row) -> bool {
+        self.keys.iter().flatten().all(|part| match row.get(part.column) {
+            Some(Some(Value::Bytes(text))) if !self.is_binary(*part) => {
+                text.iter().all(|byte| (b' '..=b'~').contains(byte))
             }
-            for at in key {
-                match row.get(*at)?.as_ref()? {
-                    Value::Null => return None,
-                    Value::Bytes(text) if self.table.columns[*at].charset != Some(BINARY) => {
-                        match precision {
-                            Precision::Coarse => {}
-                            Precision::Folded => folded(text).hash(&mut hasher),
-                            Precision::Exact => text.hash(&mut hasher),
-                        }
-                    }
-                    value => value.hash_bits(&mut hasher),
-                }
-            }
-            Some(hasher.finish())
+            _ => true,
         })
+    }
+
+    fn is_binary(&self, part: KeyPart) -> bool {
+        self.table.columns[part.column].charset == Some(BINARY)
+    }
+
+    fn hash(&self, key: &[KeyPart], row: &Row, precision: Precision) -> Option<u64> {
+        let mut hasher = FixedState::default().build_hasher();
+        (&self.table.database, &self.table.table, key).hash(&mut hasher);
+        if key.is_empty() && precision == Precision::Exact {
+            row.iter().flatten().for_each(|value| value.hash_bits(&mut hasher));
+        }
+        for part in key {
+            let length = if part.prefix == 0 { usize::MAX } else { part.prefix };
+            match (row.get(part.column)?.as_ref()?, precision) {
+                (Value::Null, _) => return None,
+                (Value::Bytes(bytes), _) if self.is_binary(*part) => {
+                    bytes[..length.min(bytes.len())].hash(&mut hasher);
+                }
+                (Value::Bytes(_), Precision::Coarse) => {}
+                (Value::Bytes(text), Precision::Folded) => folded(text, length).hash(&mut hasher),
+                (value, _) => value.hash_bits(&mut hasher),
+            }
+        }
+        Some(hasher.finish())
     }
 }
 
-fn folded(text: &[u8]) -> Vec<u8> {
-    match std::str::from_utf8(text.trim_ascii_end()) {
-        Ok(text) => text.to_lowercase().into_bytes(),
-        Err(_) => text.trim_ascii_end().to_ascii_lowercase(),
-    }
+/// Returns the first `length` characters in lower case, without trailing spaces.
+fn folded(text: &[u8], length: usize) -> Vec<u8> {
+    let lower = match std::str::from_utf8(text) {
+        Ok(text) => String::from_iter(text.chars().take(length)).to_lowercase().into_bytes(),
+        Err(_) => text[..length.min(text.len())].to_ascii_lowercase(),
+    };
+    lower.trim_ascii_end().to_vec()
 }
 
 /// Returns the hashes of all key values that the changes set or remove.
