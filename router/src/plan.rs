@@ -548,6 +548,12 @@ pub enum SessionStatement {
     TransactionResolve { xid: String, choice: ResolveChoice, shard: Option<String> },
     /// `SHOW MASTER STATUS`, or with `files`, `SHOW BINARY LOGS`.
     ShowBinlog { files: bool },
+    /// `SHOW BINLOG EVENTS`. An empty name means the oldest file.
+    ShowBinlogEvents { file: String, from: u64, skipped: u64, limit: u64 },
+    /// `PURGE BINARY LOGS TO`.
+    PurgeBinlogTo { file: String },
+    /// `PURGE BINARY LOGS BEFORE`, with the text of its expression.
+    PurgeBinlogBefore { time: Vec<u8> },
     /// `SHOW JOBS`.
     ShowJobs,
     /// `CALL shardline.procedure(..)`: a cluster operation, with its arguments as strings.

@@ -540,11 +540,14 @@ impl PrivilegeCollector<'_> {
             | SessionStatement::ShowJobs
             | SessionStatement::ReadOperations { .. } => self.everywhere(Privileges::PROCESS),
             SessionStatement::TransactionResolve { .. }
+            | SessionStatement::PurgeBinlogTo { .. }
+            | SessionStatement::PurgeBinlogBefore { .. }
             | SessionStatement::CallOperation { .. } => self.everywhere(Privileges::SUPER),
             // The session checks these: they depend on whose account, session or database is named.
             SessionStatement::Account(_)
             // Either of two privileges suffices.
             | SessionStatement::ShowBinlog { .. }
+            | SessionStatement::ShowBinlogEvents { .. }
             | SessionStatement::ShowGrants { .. }
             | SessionStatement::ShowCreateUser { .. }
             | SessionStatement::ShowSessions(_)

@@ -4,6 +4,7 @@
 
 pub(crate) mod account;
 mod administrative;
+mod binlog;
 pub(crate) mod body_assignments;
 mod lock;
 mod maintain;
@@ -129,6 +130,9 @@ pub(crate) fn recognise(
                 session(SessionStatement::Call { name: cursor.table(database)? })
             }
         },
+        b"PURGE" if cursor.accept_any(&["PURGE BINARY LOGS", "PURGE MASTER LOGS"]) => {
+            session(binlog::purge(&mut cursor)?)
+        }
         b"KILL" => session(kill(&mut cursor)?),
         b"ANALYZE" | b"OPTIMIZE" | b"CHECK" | b"REPAIR" | b"CHECKSUM" if maintain::is(&cursor) => {
             session(maintain::recognise(&mut cursor, database)?)

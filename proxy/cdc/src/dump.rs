@@ -1,6 +1,7 @@
 //! Serves the stored binlog to one reader, as a server's binlog dump thread does. Each reader polls
 //! the store on its own connection, so a slow one delays nobody.
 
+pub mod list;
 mod locate;
 pub mod request;
 
@@ -10,7 +11,7 @@ use crate::{
     store::{Place, Segment, Store},
 };
 use bytes::Bytes;
-use locate::{events_of, kind, locate, purged};
+use locate::{begins_transaction, events_of, kind, locate, purged};
 use request::{Request, Start};
 use shardline_binlog::{
     control::Checksum,
@@ -31,6 +32,9 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 /// `FL_STANDALONE`, in the byte at this offset of a MariaDB GTID event.
 const STANDALONE: (usize, u8) = (HEADER_LENGTH + 12, 1);
 
+/// `FLAG_UNTIL_REACHED`, in the count of a GTID list event.
+const UNTIL_REACHED: u32 = 1 << 28;
+
 /// One reader's stream of events.
 pub struct Dump {
     binlog: ClusterBinlog,
@@ -40,6 +44,10 @@ pub struct Dump {
     store: Option<(ShardId, Store)>,
     /// The place of the next segment, and the offset in its file up to which the reader has it.
     next: Option<(Place, u64)>,
+    /// The number of transactions before that offset.
+    transactions: u64,
+    /// Whether the reader has been told that it has all that it wants.
+    is_stopped: bool,
     fetched: VecDeque<Segment>,
     last_sent: Instant,
     last_read: Instant,
@@ -63,6 +71,8 @@ impl ClusterBinlog {
             request,
             store: None,
             next: None,
+            transactions: 0,
+            is_stopped: false,
             fetched: VecDeque::new(),
             last_sent: Instant::now(),
             last_read: Instant::now(),
@@ -91,11 +101,14 @@ impl ClusterBinlog {
 
 impl Dump {
     /// Returns the next events, which are none if there is nothing to send yet. `None` ends a
-    /// non-blocking dump. While the store is unavailable, as in a failover, the dump just waits.
+    /// dump that does not block, or has reached its UNTIL condition. While the store is unavailable, as in a failover, the dump just waits.
     ///
     /// # Errors
     /// [`CdcError::Invalid`] if the reader's position is invalid or purged.
     pub async fn next(&mut self) -> Result<Option<Vec<Bytes>>, CdcError> {
+        if self.is_stopped {
+            return Ok(None);
+        }
         match self.read().await {
             Ok(Some(events)) => {
                 (self.last_sent, self.last_read) = (Instant::now(), Instant::now());
@@ -138,8 +151,14 @@ impl Dump {
                 store.segment_at((found.segment.0, FIRST_OFFSET)).await?.ok_or_else(purged)?;
             let format = events_of(header).await?.into_iter().next().ok_or_else(purged)?.1;
             self.next = Some((found.segment, found.offset));
+            self.transactions = found.transactions;
             return Ok(Some(self.introduction((found.segment.0, found.offset), &format)));
         };
+        // The format description of a file comes first.
+        if offset > FIRST_OFFSET && self.request.until.is_some_and(|it| it <= self.transactions) {
+            self.is_stopped = true;
+            return Ok(Some(vec![self.until_reached(offset)]));
+        }
         if self.fetched.is_empty() {
             self.fetched = store.segments_from(place).await?.into();
         }
@@ -150,8 +169,17 @@ impl Dump {
         let events = events_of(segment).await?;
         let (start, last) = events.last().cloned().ok_or_else(purged)?;
         let unsent = events.into_iter().filter(|(start, _)| *start >= offset);
-        let mut events: Vec<Bytes> =
-            unsent.filter_map(|(start, event)| self.adapted(start, event)).collect();
+        let mut events = Vec::new();
+        for (start, event) in unsent {
+            if begins_transaction(&event) {
+                if self.request.until.is_some_and(|it| it <= self.transactions) {
+                    self.next = Some((place, start));
+                    return Ok(Some(events));
+                }
+                self.transactions += 1;
+            }
+            events.extend(self.adapted(start, event));
+        }
         let mut next = (place.0, start + last.len() as u64);
         if kind(&last) == code::ROTATE {
             next = (place.0 + 1, FIRST_OFFSET);
@@ -170,6 +198,13 @@ impl Dump {
     fn rotate(&self, (file, offset): Place, checksum: Checksum) -> Bytes {
         let frame = Frame { flags: EventFlags::ARTIFICIAL, checksum, ..self.frame(code::ROTATE) };
         frame.event(0, &encode::rotate(&self.identity.file_name(file), offset)).into()
+    }
+
+    /// Returns the artificial event at which a MariaDB replica stops both of its threads.
+    fn until_reached(&self, offset: u64) -> Bytes {
+        let frame = Frame { flags: EventFlags::ARTIFICIAL, ..self.frame(code::MARIADB_GTID_LIST) };
+        let body = self.identity.gtid_list(self.transactions, UNTIL_REACHED);
+        frame.event(offset as u32, &body).into()
     }
 
     /// Returns the first events. Within a file, its format description is repeated without a position.

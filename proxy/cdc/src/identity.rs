@@ -72,6 +72,18 @@ impl Identity {
         }
     }
 
+    /// Returns the body of MariaDB's GTID list event after the first `count` transactions.
+    pub(crate) fn gtid_list(&self, count: u64, flags: u32) -> Vec<u8> {
+        let mut body = (u32::from(count > 0) | flags).to_le_bytes().to_vec();
+        if count > 0 {
+            body.extend([DOMAIN, self.server_id].into_iter().flat_map(u32::to_le_bytes));
+            body.extend(count.to_le_bytes());
+        }
+        // A server pads an empty list.
+        body.resize(body.len().max(6), 0);
+        body
+    }
+
     /// Returns how many transactions a reader with this GTID state has; `None` if it has followed
     /// another binlog of this cluster instead.
     pub fn count_in(&self, gtids: &ExecutedGtids) -> Option<u64> {

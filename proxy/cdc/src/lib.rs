@@ -16,6 +16,7 @@ pub mod merger;
 pub mod store;
 
 pub mod dump;
+pub mod purge;
 pub mod status;
 pub mod variables;
 

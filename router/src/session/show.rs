@@ -121,6 +121,9 @@ pub(super) fn recognise(
         end(cursor)?;
         return session(SessionStatement::ShowBinlog { files: true });
     }
+    if cursor.accept("BINLOG EVENTS") {
+        return session(super::binlog::events(cursor)?);
+    }
     if cursor.accept("CREATE USER") {
         let user = if cursor.at_end() { None } else { super::account::account(cursor)? };
         end(cursor)?;

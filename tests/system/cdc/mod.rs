@@ -4,9 +4,11 @@ mod changes;
 mod computed_values;
 mod definitions;
 mod moved_rows;
+mod positions;
 mod readers;
 mod reused_values;
 mod topology;
+mod unique_keys;
 
 use crate::operations::ends_with;
 use anyhow::Result;

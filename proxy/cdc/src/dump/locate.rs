@@ -56,10 +56,17 @@ pub(crate) fn kind(event: &[u8]) -> u8 {
     event[4]
 }
 
+pub(crate) fn begins_transaction(event: &[u8]) -> bool {
+    matches!(kind(event), code::MARIADB_GTID | code::MYSQL_GTID)
+}
+
 /// Returns the offsets of a segment's transactions.
 fn transactions(events: &[(u64, Bytes)]) -> Vec<u64> {
-    let begins = |event: &Bytes| matches!(kind(event), code::MARIADB_GTID | code::MYSQL_GTID);
-    events.iter().filter(|(_, event)| begins(event)).map(|(offset, _)| *offset).collect()
+    events
+        .iter()
+        .filter(|(_, event)| begins_transaction(event))
+        .map(|(offset, _)| *offset)
+        .collect()
 }
 
 pub(crate) async fn locate(

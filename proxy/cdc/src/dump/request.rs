@@ -1,10 +1,10 @@
 //! Decodes `COM_BINLOG_DUMP` and `COM_BINLOG_DUMP_GTID`, with the user variables that go with them.
 
-use crate::CdcError;
+use crate::{CdcError, identity::DOMAIN};
 use bytes::Bytes;
 use shardline_binlog::{
     control::Checksum,
-    gtid::{GtidSet, executed::ExecutedGtids},
+    gtid::{GtidPosition, GtidSet, executed::ExecutedGtids},
 };
 use std::time::Duration;
 
@@ -28,6 +28,8 @@ pub enum Start {
 pub struct Request {
     /// Where the reader starts.
     pub start: Start,
+    /// For `START SLAVE UNTIL master_gtid_pos`, the number of the last transaction that it wants.
+    pub until: Option<u64>,
     /// Whether it waits for new events at the end.
     pub is_blocking: bool,
     /// What it expects of the events before the first format description.
@@ -62,6 +64,16 @@ impl Request {
             Some(Err(_)) => return Err(invalid("@slave_connect_state is not a GTID position")),
             None => start,
         };
+        let stops_before = variable("slave_gtid_until_before_gtids").and_then(number) > Some(0);
+        let until = match variable("slave_until_gtid").map(|gtids| gtids.parse::<GtidPosition>()) {
+            // A replica wants nothing of a domain that it does not name.
+            Some(Ok(gtids)) => {
+                let last = gtids.iter().find(|it| it.domain == DOMAIN).map_or(0, |it| it.sequence);
+                Some(last.saturating_sub(stops_before.into()))
+            }
+            Some(Err(_)) => return Err(invalid("@slave_until_gtid is not a GTID position")),
+            None => None,
+        };
         let checksum = match either("binlog_checksum") {
             Some(name) if name.eq_ignore_ascii_case("CRC32") => Checksum::Crc32,
             Some(_) => Checksum::None,
@@ -74,6 +86,7 @@ impl Request {
         let heartbeat = either("heartbeat_period").and_then(number).filter(|period| *period > 0);
         Ok(Self {
             start,
+            until,
             is_blocking: flags & NON_BLOCKING == 0 && server_id != 0,
             checksum,
             heartbeat: heartbeat.map(Duration::from_nanos),

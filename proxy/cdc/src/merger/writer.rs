@@ -125,15 +125,8 @@ impl Writer {
 
     fn previous_gtids(&self, count: u64) -> Event {
         match self.identity.gtids(count) {
-            ExecutedGtids::Mariadb(position) => {
-                let mut body = (position.iter().count() as u32).to_le_bytes().to_vec();
-                for gtid in position.iter() {
-                    body.extend([gtid.domain, gtid.server].into_iter().flat_map(u32::to_le_bytes));
-                    body.extend(gtid.sequence.to_le_bytes());
-                }
-                // A server pads an empty list.
-                body.resize(body.len().max(6), 0);
-                plain(code::MARIADB_GTID_LIST, body)
+            ExecutedGtids::Mariadb(_) => {
+                plain(code::MARIADB_GTID_LIST, self.identity.gtid_list(count, 0))
             }
             ExecutedGtids::Mysql(set) => {
                 let mut body = bytes::BytesMut::new();

@@ -5,13 +5,20 @@ use crate::{
     execute::{Position, statement::Statement},
     session::Session,
 };
-use shardline_cdc::{CdcError, dump::request::Request, identity, status::CATCH_UP_MAX, variables};
+use shardline_cdc::{
+    CdcError,
+    dump::{list::Selection, request::Request},
+    identity,
+    purge::PurgeBound,
+    status::CATCH_UP_MAX,
+    variables,
+};
 use shardline_ddl::{job::of_state, logged::with_definer};
 use shardline_error::{
     SqlError,
     failure::{ClientLost, Failure},
 };
-use shardline_model::{binlog::Logged, catalog::Shard, privileges::Privileges};
+use shardline_model::{binlog::Logged, catalog::Shard, er, privileges::Privileges};
 use shardline_results::answer::{Protocol, Table};
 use shardline_wire::{OkPacket, command::code, response};
 use std::{sync::Arc, time::Instant};
@@ -78,6 +85,78 @@ pub(super) async fn show(
         table.push(row.into_iter().take(table.columns.len()).map(Some).collect::<Vec<_>>());
     }
     session.exec.answer_table(&table, protocol, position)
+}
+
+/// Returns the empty result of SHOW BINLOG EVENTS.
+pub(super) fn event_columns() -> Table {
+    let names = ["Log_name", "Pos", "Event_type", "Server_id", "End_log_pos", "Info"];
+    Table::of_text(&names).with_integer(1).with_integer(3).with_integer(4)
+}
+
+/// Runs SHOW BINLOG EVENTS, once the binlog has what was committed before.
+pub(super) async fn list_events(
+    session: &mut Session,
+    wanted: Selection,
+) -> Result<Table, Failure> {
+    let needed = match session.exec.mode().is_mariadb() {
+        true => (Privileges::REPLICATION_CLIENT, "BINLOG MONITOR"),
+        false => (Privileges::REPLICATION_SLAVE, "REPLICATION SLAVE"),
+    };
+    check(session, &[needed])?;
+
+    let binlog = session.exec.shared.binlog.clone();
+    let listed = async {
+        // The events of a binlog that has stopped are of interest too.
+        if binlog.status().await?.head.problem.is_none() {
+            binlog.caught_up(CATCH_UP_MAX).await?;
+        }
+        binlog.list_events(wanted).await
+    };
+    let rows = session.exec.await_interruptibly(listed).await?.map_err(|error| match error {
+        CdcError::Invalid(reason) => {
+            let text = format!("Error when executing command SHOW BINLOG EVENTS: {reason}");
+            SqlError::of_program(er::ERROR_WHEN_EXECUTING_COMMAND, b"HY000", &text)
+        }
+        error => failed(error),
+    })?;
+    Ok(Table {
+        rows: rows.into_iter().map(|row| row.map(Some).into()).collect(),
+        ..event_columns()
+    })
+}
+
+/// Runs PURGE BINARY LOGS.
+pub(super) async fn purge(session: &mut Session, bound: PurgeBound) -> Result<(), Failure> {
+    check(session, &[(Privileges::SUPER, "SUPER")])?;
+    let binlog = session.exec.shared.binlog.clone();
+    let purged = session.exec.await_interruptibly(binlog.purge(&bound)).await?;
+    let refused =
+        |error| SqlError::operation(&format!("cannot purge the cluster binlog: {error}"), None);
+    if !purged.map_err(refused)? {
+        let text = "Target log not found in binlog index";
+        return Err(SqlError::of_program(er::UNKNOWN_TARGET_BINLOG, b"HY000", text).into());
+    }
+    Ok(())
+}
+
+/// Like [`purge`], for the expression after BEFORE.
+pub(super) async fn purge_before(session: &mut Session, time: &[u8]) -> Result<(), Failure> {
+    // UNIX_TIMESTAMP() is NULL or 0 outside the range of a TIMESTAMP.
+    let sql = [
+        b"SELECT UNIX_TIMESTAMP(LEAST(CAST((",
+        time,
+        b") AS DATETIME), TIMESTAMP'2038-01-18 00:00:00'))",
+    ];
+    let value = Box::pin(session.rows(&sql.concat())).await?.rows.concat().pop().flatten();
+    let unix_s = value.and_then(|it| str::from_utf8(&it).ok()?.split('.').next()?.parse().ok());
+    let invalid = || {
+        SqlError::of_program(
+            er::WRONG_ARGUMENTS,
+            b"HY000",
+            "Incorrect arguments to PURGE LOGS BEFORE",
+        )
+    };
+    purge(session, PurgeBound::Before(unix_s.ok_or_else(invalid)?)).await
 }
 
 /// Whether a statement is SHOW VARIABLES, and some of them are the cluster binlog's.

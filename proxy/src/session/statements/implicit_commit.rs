@@ -26,5 +26,15 @@ pub(super) async fn commit_before(session: &mut Session, sql: &[u8]) -> Result<(
             prepared => drop(prepared?),
         }
     }
-    session.exec.commit_implicitly().await
+    session.commit_implicitly().await
+}
+
+impl Session {
+    /// Commits before a statement. No hold waits for the transaction afterwards, so the statement's own
+    /// job does not either.
+    pub(super) async fn commit_implicitly(&mut self) -> Result<(), Failure> {
+        self.exec.commit_implicitly().await?;
+        self.sync_entered_shards_within(true);
+        Ok(())
+    }
 }

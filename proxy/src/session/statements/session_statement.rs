@@ -14,6 +14,7 @@ use crate::{
     },
     session::Session,
 };
+use shardline_cdc::{dump::list::Selection, purge::PurgeBound};
 use shardline_error::{
     SqlError,
     failure::{ClientLost, Failure},
@@ -110,7 +111,7 @@ impl Session {
                 Box::pin(self.lock_statement(sql, None, None)).await?;
             }
             SessionStatement::UnlockTables => Box::pin(self.unlock_statement()).await?,
-            SessionStatement::FlushTables => self.exec.commit_implicitly().await?,
+            SessionStatement::FlushTables => self.commit_implicitly().await?,
             SessionStatement::Kill { id, query_only } => {
                 let kill = if query_only { Kill::Query } else { Kill::Connection };
                 Box::pin(self.kill(id, kill)).await?;
@@ -237,6 +238,17 @@ impl Session {
             SessionStatement::ShowBinlog { files } => {
                 return Box::pin(binlog::show(self, files, protocol, position)).await;
             }
+            SessionStatement::ShowBinlogEvents { file, from, skipped, limit } => {
+                let wanted = Selection { file, from, skipped, limit };
+                let table = Box::pin(binlog::list_events(self, wanted)).await?;
+                return self.exec.answer_table(&table, protocol, position);
+            }
+            SessionStatement::PurgeBinlogTo { file } => {
+                Box::pin(binlog::purge(self, PurgeBound::To(file))).await?;
+            }
+            SessionStatement::PurgeBinlogBefore { time } => {
+                Box::pin(binlog::purge_before(self, &time)).await?;
+            }
             SessionStatement::ShowJobs => {
                 let table = self.jobs_table().await?;
                 return self.exec.answer_table(&table, protocol, position);
@@ -319,6 +331,7 @@ impl Session {
                 transactions::table(&self.exec.shared, false).columns
             }
             SessionStatement::ShowJobs => self.jobs_columns(),
+            SessionStatement::ShowBinlogEvents { .. } => binlog::event_columns().columns,
             SessionStatement::ShowBinlog { files } => {
                 binlog::columns(*files, self.exec.mode().is_mariadb()).columns
             }
@@ -360,6 +373,8 @@ impl Session {
             | SessionStatement::Call { .. }
             | SessionStatement::LockEverything
             | SessionStatement::UnlockTables
+            | SessionStatement::PurgeBinlogTo { .. }
+            | SessionStatement::PurgeBinlogBefore { .. }
             | SessionStatement::FlushTables
             | SessionStatement::Kill { .. } => Vec::new(),
         }
