@@ -118,18 +118,21 @@ async fn build_indexes(
     let (mut local, mut shown, mut names, mut made_unique) =
         (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for (index, key) in indexes {
-        if shards_key(session, table, index).await?.is_some_and(|plain| plain.parts == key.parts) {
-            continue;
-        }
-        let line =
-            unique::plain_line(index, Some(key.line.as_str()).filter(|line| !line.is_empty()));
+        let existing = shards_key(session, table, index).await?.filter(|it| it.parts == key.parts);
+        let declared = existing.as_ref().unwrap_or(key).line.as_str();
+        let line = unique::plain_line(index, Some(declared).filter(|line| !line.is_empty()));
         let add = match index.unique {
             true => format!("ADD {}", unique::shown_line(index, Some(&line))),
             false => format!("ADD {line}"),
         };
-        made_unique.extend(
-            index.unique.then(|| format!("DROP INDEX {}, {add}", quote_identifier(&index.name))),
-        );
+        let becomes_unique = index.unique && !existing.as_ref().is_some_and(|it| it.is_unique);
+        let replace =
+            becomes_unique.then(|| format!("DROP INDEX {}, {add}", quote_identifier(&index.name)));
+        made_unique.extend(replace.clone());
+        if existing.is_some() {
+            shown.extend(replace);
+            continue;
+        }
         shown.push(add);
         names.push(index.name.clone());
         local.push(format!("ADD {line}"));
