@@ -37,6 +37,7 @@ pub mod job_wait;
 pub mod repair;
 pub mod reshard;
 mod reshard_keys;
+pub mod sequence;
 pub mod temporary_row_id;
 
 pub use dry_run::dry_run_program;

@@ -13,7 +13,7 @@ use crate::{
     session::statements::{show, transactions},
 };
 use futures_util::future::BoxFuture;
-use shardline_ddl::statement::{admin, temporary_row_id};
+use shardline_ddl::statement::{admin, sequence, temporary_row_id};
 use shardline_error::SqlError;
 use shardline_meta_client::CallError;
 use shardline_model::id::{Incarnation, JobId, ProxyId, TableId};
@@ -225,6 +225,17 @@ impl ProxyHandle {
     ) -> Result<JobId, SqlError> {
         let table = TableName { database: database.to_owned(), table: table.to_owned() };
         admin::start_reshard(&self.shared.ddl, &table, clause).await
+    }
+
+    /// Moves a sequence to the first shard that takes data. Returns false if the table is no sequence.
+    pub fn move_sequence(
+        &self,
+        database: &str,
+        name: &str,
+    ) -> BoxFuture<'static, Result<bool, SqlError>> {
+        let table = TableName { database: database.to_owned(), table: name.to_owned() };
+        let shared = self.shared.clone();
+        Box::pin(async move { sequence::relocate(&shared.ddl, &table, None).await })
     }
 
     /// Undoes what only a table's reshard needed, once all its rows are in place. A failure is logged,

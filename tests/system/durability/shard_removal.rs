@@ -85,3 +85,48 @@ async fn a_drain_and_a_reshard_stop_at_misplaced_rows() -> Result<()> {
     ensure!(sql::value(&mut second, "SELECT COUNT(*) FROM d.t").await? == "0");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_sequences_move_off_a_drained_shard_and_repeat_no_value() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+    let (mut client, mut taker) = (cluster.connect().await?, cluster.connect().await?);
+    let create = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE SEQUENCE busy NOCACHE",
+        "CREATE SEQUENCE idle NOCACHE START WITH 50 INCREMENT BY -5 MINVALUE 1 MAXVALUE 50",
+        "CREATE SEQUENCE spent MAXVALUE 2",
+        "DO NEXTVAL(idle), NEXTVAL(spent), NEXTVAL(spent)",
+        "ALTER TABLE idle SINGLE ON s3",
+        "DO NEXTVAL(idle)",
+        "ALTER TABLE idle SINGLE ON s1",
+    ];
+    sql::run(&mut client, &create).await?;
+
+    let is_over = std::sync::atomic::AtomicBool::new(false);
+    let remove = async {
+        let drain = ["shard", "drain", "s1", "--until", "finished", "--yes"];
+        ends_with(&cluster, 0, &drain).await?;
+        ends_with(&cluster, 0, &["shard", "remove", "s1", "--yes"]).await?;
+        is_over.store(true, std::sync::atomic::Ordering::Relaxed);
+        anyhow::Ok(())
+    };
+    let take = async {
+        let mut last = 0;
+        for _ in (0..10_000_000).take_while(|_| !is_over.load(std::sync::atomic::Ordering::Relaxed))
+        {
+            let next: u64 = sql::value(&mut taker, "SELECT NEXTVAL(d.busy)").await?.parse()?;
+            ensure!(next > last, "{next} after {last}");
+            last = next;
+        }
+        Ok(())
+    };
+    tokio::try_join!(remove, take)?;
+
+    assert_eq!(
+        sql::rows(&mut client, "SELECT NEXTVAL(idle), NEXTVAL(busy) > 1").await?,
+        [["40", "1"]]
+    );
+    assert_eq!(sql::error_of(&mut client, "SELECT NEXTVAL(spent)").await?, 4084);
+    Ok(())
+}

@@ -80,7 +80,7 @@ impl Topology {
             return Ok(());
         }
         let query = "SELECT table_schema, table_name, engine, table_type FROM information_schema.tables \
-                     WHERE engine <> 'InnoDB' OR table_type = 'SYSTEM VERSIONED' \
+                     WHERE (engine <> 'InnoDB' AND table_type <> 'SEQUENCE') OR table_type = 'SYSTEM VERSIONED' \
                      OR create_options LIKE '%partitioned%'";
         for row in self.control.server(&shard.name, &shard.primary).await?.texts(query).await? {
             let is_it = |table: &&Arc<Table>| table.database == row[0] && table.name == row[1];
@@ -102,7 +102,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Starts one job per table and returns the job ids.
+    /// Moves the sequences, starts one job per other table and returns the job ids.
     pub(crate) async fn move_to_home_shards(
         &self,
         tables: &[Arc<Table>],
@@ -110,6 +110,10 @@ impl Topology {
     ) -> Result<Vec<u64>, OperationError> {
         let mut jobs = Vec::new();
         for table in tables.iter().take(TABLES_MAX) {
+            let moved = self.statistics.inside()?.move_sequence(&table.database, &table.name).await;
+            if moved.map_err(|error| stays(table, &error.message_text()))? {
+                continue;
+            }
             let begun =
                 self.statistics.inside()?.reshard(&table.database, &table.name, "SINGLE").await;
             let job = begun.map_err(|error| stays(table, &error.message_text()))?;

@@ -16,8 +16,16 @@ use crate::{
 use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    binlog::Logged, catalog::Catalog, change::Change, details::DetailsChange, er, id::JobId,
-    moves::DesiredState, schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
+    binlog::Logged,
+    catalog::Catalog,
+    change::Change,
+    details::DetailsChange,
+    er,
+    id::JobId,
+    moves::DesiredState,
+    schema::ApplyDetection,
+    table_definition::{ColocateWith, TableSharding},
+    version::Requires,
 };
 use shardline_results::diagnostics::Level;
 use shardline_router::{
@@ -419,6 +427,11 @@ pub async fn reshard(
 ) -> Result<(), Failure> {
     let cluster = session.exec().cluster().clone();
     let declared = reshard::validate(session.exec_mut(), wanted).await?;
+    if let TableSharding::Single { shard } = declared
+        && Box::pin(super::sequence::relocate(&cluster, wanted.table, shard)).await?
+    {
+        return Ok(());
+    }
     let prepared = reshard_keys::prepare(
         &cluster,
         wanted.table,
