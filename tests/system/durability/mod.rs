@@ -21,6 +21,7 @@ mod fenced_owner;
 mod first_rows;
 pub(crate) mod generated_columns;
 mod hidden_tables;
+mod implicit_commits;
 mod implicit_rebuilds;
 mod in_doubt;
 mod incomplete_replicas;

@@ -26,7 +26,7 @@ impl Session {
         &mut self,
         statement: &AccountStatement,
     ) -> Result<(), Failure> {
-        self.exec.commit_implicitly().await?;
+        self.commit_implicitly().await?;
         let mut last = String::new();
         for _ in 0..ATTEMPTS {
             let catalog = self.exec.catalog();

@@ -57,7 +57,7 @@ impl Session {
             | DdlKind::AlterTable { .. }
             | DdlKind::CreateView { .. } => commit_before(self, &ddl.sql).await?,
             // The router has parsed all of the statement.
-            _ => self.exec.commit_implicitly().await?,
+            _ => self.commit_implicitly().await?,
         }
         if let Some(changed) = self.change_temporary(&ddl.kind, &ddl.sql).await? {
             self.exec.note_affected(changed.affected_rows);

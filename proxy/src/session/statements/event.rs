@@ -58,7 +58,7 @@ pub(super) async fn run(
             let done = session.interpreter().run_event(&event).await;
             // A server drops an expired event in the event's own session, which commits.
             if event.next_unix_s.is_none() && !event.is_preserved {
-                session.exec.commit_implicitly().await?;
+                session.commit_implicitly().await?;
             }
             done?;
         }
