@@ -84,6 +84,8 @@ pub(crate) struct Session {
     is_dialect_guessed: bool,
     /// The transaction's shards, as published in the session registry.
     entered: pipeline::cutover_wait::EnteredShards,
+    /// The databases that have followed an import's source at some time during the transaction.
+    following_databases: std::collections::BTreeSet<String>,
     statements: Statements,
     /// Counts the open cursors: each holds a clone.
     cursors: Arc<()>,
@@ -135,6 +137,7 @@ impl Session {
             handlers: Default::default(),
             is_dialect_guessed: !early_login::knows_servers(&shared),
             entered: pipeline::cutover_wait::EnteredShards::new(),
+            following_databases: Default::default(),
             statements,
             cursors: Arc::default(),
             scratch: Scratch::new(),

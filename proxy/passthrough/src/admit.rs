@@ -33,6 +33,18 @@ pub enum Denial {
     Refused(SqlError),
 }
 
+/// Returns the epoch from which a transaction may have used the import with this source, on either side.
+pub type FirstUse<'a> = &'a dyn Fn(ShardId) -> Option<Epoch>;
+
+/// Where a statement runs.
+#[derive(Debug)]
+pub enum Admission<'i> {
+    /// On the source of this import.
+    OnSource(&'i ImportRoute),
+    /// On the shards, where it uses the copies of these sources.
+    OnShards(Vec<ShardId>),
+}
+
 /// A planned statement and its session.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
@@ -42,8 +54,8 @@ pub struct Request<'a> {
     pub input: &'a BindInput<'a>,
     /// Its session.
     pub session: SessionFacts<'a>,
-    /// The epoch at which its transaction first reached a server.
-    pub began: Option<Epoch>,
+    /// When its transaction began to use an import.
+    pub began: FirstUse<'a>,
     /// Its triggers and foreign keys, if it is a write that has any.
     pub effects: Option<&'a WriteEffects>,
     /// Whether one of its session's temporary tables hides a table of that catalog.
@@ -65,8 +77,8 @@ pub struct ClusterStatement<'a> {
     pub catalog: &'a Catalog,
     /// Its session.
     pub session: SessionFacts<'a>,
-    /// The epoch at which its transaction first reached a server.
-    pub began: Option<Epoch>,
+    /// When its transaction began to use an import.
+    pub began: FirstUse<'a>,
     /// Whether it may change rows.
     pub writes: bool,
     /// The databases that it uses, also through views, functions and triggers.
@@ -96,9 +108,11 @@ pub(crate) fn needs_both_sides(route: &ImportRoute, what: &str) -> SqlError {
 }
 
 impl Import {
-    fn check_hold(&self, began: Option<Epoch>) -> Result<(), Denial> {
-        // The cutover waits for older transactions.
-        match self.route.is_held && began.is_none_or(|began| began >= self.since) {
+    fn check_hold(&self, began: FirstUse<'_>) -> Result<(), Denial> {
+        // The cutover waits for the transactions that have used the import already.
+        match self.route.is_held
+            && began(self.route.source_id()).is_none_or(|began| began >= self.since)
+        {
             true => Err(Denial::Held(self.route.id, self.since)),
             false => Ok(()),
         }
@@ -110,19 +124,26 @@ impl Imports {
     ///
     /// # Errors
     /// The statement must wait.
-    pub fn admit_unplanned(&self, began: Option<Epoch>) -> Result<(), Denial> {
+    pub fn admit_unplanned(&self, began: FirstUse<'_>) -> Result<(), Denial> {
         self.all.iter().try_for_each(|import| import.check_hold(began))
     }
 
-    /// Directs `plan` to a source if it must run there, and then returns that import's route.
+    /// Whether a database belongs to an import.
+    pub fn has(&self, database: &str) -> bool {
+        self.of_database(database).is_some()
+    }
+
+    /// The databases whose copies in the cluster still follow their sources.
+    pub fn following_databases(&self) -> impl Iterator<Item = &String> {
+        let following = self.all.iter().filter(|it| it.route.serving == Side::Source);
+        following.flat_map(|it| &it.route.databases)
+    }
+
+    /// Directs `plan` to a source if it must run there.
     ///
     /// # Errors
     /// The statement must wait, or is refused.
-    pub fn admit(
-        &self,
-        request: Request<'_>,
-        plan: &mut Plan,
-    ) -> Result<Option<&ImportRoute>, Denial> {
+    pub fn admit(&self, request: Request<'_>, plan: &mut Plan) -> Result<Admission<'_>, Denial> {
         let import = match plan {
             // Named locks stay in the cluster, so that they outlast the cutover.
             Plan::Single(single) if single.traits.locks_names => None,
@@ -141,18 +162,18 @@ impl Imports {
                         (input.sql, input.catalog, template.traits().writes);
                     let statement =
                         ClusterStatement { sql, catalog, session, began, writes, reached };
-                    return self.admit_on_shards(statement).map(|()| None);
+                    return self.admit_on_shards(statement).map(Admission::OnShards);
                 }
             },
         };
-        let Some(import) = import else { return Ok(None) };
+        let Some(import) = import else { return Ok(Admission::OnShards(Vec::new())) };
         import.check_hold(request.began)?;
         let (source, session) = (import.route.source_id(), request.session);
         let is_other = |shard: &ShardId| *shard != source;
         let mut sources = session.branches.iter().filter(|shard| shard.is_import_source());
         match session.writers.iter().any(is_other) || sources.any(is_other) {
             true => Err(Denial::Refused(needs_both_sides(&import.route, "transaction"))),
-            false => Ok(Some(&import.route)),
+            false => Ok(Admission::OnSource(&import.route)),
         }
     }
 
@@ -192,11 +213,11 @@ impl Imports {
         Ok(self.of_source(source))
     }
 
-    /// Checks a statement that was planned for the shards.
+    /// Checks a statement that was planned for the shards. Returns the sources whose copies it uses.
     ///
     /// # Errors
     /// The statement must wait, or would use the cluster's copy while the source serves.
-    pub fn admit_on_shards(&self, statement: ClusterStatement<'_>) -> Result<(), Denial> {
+    pub fn admit_on_shards(&self, statement: ClusterStatement<'_>) -> Result<Vec<ShardId>, Denial> {
         let ClusterStatement { sql, catalog, session, began, writes, reached } = statement;
         if let Some(import) = session.branches.iter().find_map(|shard| self.of_source(*shard)) {
             return Err(Denial::Refused(needs_both_sides(&import.route, "transaction")));
@@ -214,8 +235,10 @@ impl Imports {
         });
 
         let named = named.iter().map(|it| &*it.database).chain(functions.map(|it| &*it.0));
+        let mut sources = Vec::new();
         for import in named.chain(reached.copied()).filter_map(|it| self.of_database(it)) {
             import.check_hold(began)?;
+            sources.push(import.route.source_id());
             if import.route.is_passing() {
                 return Err(Denial::Refused(needs_both_sides(&import.route, "statement")));
             }
@@ -223,7 +246,7 @@ impl Imports {
                 return Err(Denial::Refused(SqlError::follows_source(import.route.id)));
             }
         }
-        Ok(())
+        Ok(sources)
     }
 
     fn pass_schema_statement(

@@ -1,12 +1,12 @@
-//! The pause of an import's cutover or rollback. A proxy acknowledges a held route once its older
-//! transactions have ended. As with a data move, a statement that waits too long releases the hold
+//! The pause of an import's cutover or rollback. A proxy acknowledges a held route once the older
+//! transactions that use the import have ended. As with a data move, a statement that waits too long releases the hold
 //! by compare-and-set, so either the switch or the release wins.
 
 use shardline_error::SqlError;
 use shardline_meta_client::MetaClient;
 use shardline_model::{
     catalog::Catalog,
-    id::Epoch,
+    id::{Epoch, ShardId},
     import::{ImportRoute, Side},
 };
 use std::time::{Duration, Instant};
@@ -19,9 +19,10 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// How long a change of an event waits; longer than a switch is tried.
 const EVENT_WAIT_MAX: Duration = Duration::from_secs(180);
 
-/// The epochs since which imports hold statements.
-pub fn held_since(catalog: &Catalog) -> impl Iterator<Item = Epoch> {
-    catalog.import_routes().filter(|(route, _)| route.is_held).map(|(_, since)| since)
+/// The sources of the imports that hold statements, each with the epoch since which it does.
+pub fn held_since(catalog: &Catalog) -> impl Iterator<Item = (ShardId, Epoch)> {
+    let held = catalog.import_routes().filter(|(route, _)| route.is_held);
+    held.map(|(route, since)| (route.source_id(), since))
 }
 
 /// The databases whose AUTO_INCREMENT blocks a proxy must discard before it acknowledges `catalog`,

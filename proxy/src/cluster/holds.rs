@@ -20,7 +20,7 @@ use shardline_model::{
     schema::SchemaChange,
 };
 use shardline_passthrough::hold::{held_since, switching_databases};
-use shardline_registry::Registry;
+use shardline_registry::{COMPOUND, Registry};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{
@@ -159,8 +159,11 @@ pub(crate) fn acknowledgeable(oldest: Epoch, catalog: &Catalog, registry: &Regis
         .filter(|lock| lock.since <= oldest && table_locks::is_hindered(lock, registry))
         .map(|lock| Epoch(lock.since.0.saturating_sub(1)));
     let switching = held_since(catalog)
-        .filter(|since| *since <= oldest && registry.has_older_transaction(*since, false))
-        .map(|since| Epoch(since.0.saturating_sub(1)));
+        .filter(|(source, since)| {
+            *since <= oldest
+                && [*source, COMPOUND].iter().any(|it| registry.has_older_branch(*it, *since))
+        })
+        .map(|(_, since)| Epoch(since.0.saturating_sub(1)));
     hindered.chain(locked).chain(switching).min().unwrap_or(oldest)
 }
 

@@ -12,6 +12,40 @@ mod slow {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn switch_waits_only_for_transactions_that_use_the_import() -> Result<()> {
+        let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
+        source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        import.json(&format!("start {} --yes", source.arguments("shop"))).await?;
+        let (mut reader, mut writer) = (cluster.connect().await?, cluster.connect().await?);
+        let tree = "CREATE TABLE other.tree (id INT PRIMARY KEY, parent INT REFERENCES tree (id)) SHARD BY HASH (id)";
+        sql::run(
+            &mut reader,
+            &["CREATE DATABASE other", tree, "BEGIN", "SELECT * FROM other.tree"],
+        )
+        .await?;
+        sql::run(&mut writer, &["BEGIN", "INSERT INTO other.tree VALUES (1, NULL), (2, 1)"])
+            .await?;
+        source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+        import.ends_with(0, "cutover 1 --yes --old-server unchanged").await?;
+
+        // The reader's snapshot lacks that row.
+        assert_eq!(sql::error_of(&mut reader, "SELECT * FROM shop.t").await?, 1213);
+        assert_eq!(sql::value(&mut reader, "SELECT id FROM shop.t").await?, "1");
+
+        // Once a transaction has used the import, its rows go back with the others.
+        sql::run(&mut writer, &["INSERT INTO shop.t VALUES (2)"]).await?;
+        sql::run(&mut reader, &["BEGIN", "SELECT * FROM other.tree"]).await?;
+        let commit = async {
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            sql::run(&mut writer, &["COMMIT"]).await
+        };
+        tokio::try_join!(import.ends_with(0, "rollback 1 --yes"), commit)?;
+        let mut old = source.server.connect().await?;
+        assert_eq!(sql::value(&mut old, "SELECT COUNT(*) FROM shop.t").await?, "2");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_rollback_loses_no_concurrently_created_program() -> Result<()> {
         let (source, (cluster, import)) = tokio::try_join!(Source::start("shop"), cluster(2))?;
         source

@@ -74,10 +74,12 @@ impl Session {
             let error = SqlError::not_supported(reason, "read it in a SELECT of its own");
             return Err(PlanObstacle::Rewrite(Rewrite::FilterSystemTables, error));
         }
-        if input.catalog.has_imports()
-            && import::admit(self, (template, input), context, &mut plan)?
-        {
-            return Ok(AnnotatedPlan::of(plan));
+        let mut used_imports = Vec::new();
+        if input.catalog.has_imports() {
+            match import::admit(self, (template, input), context, &mut plan)? {
+                Some(sources) => used_imports = sources,
+                None => return Ok(AnnotatedPlan::of(plan)),
+            }
         }
         let reading = self.read_set(template, input, &plan);
         let note = self.note(template, input, context, &plan);
@@ -99,7 +101,7 @@ impl Session {
             if plain { self_check::check(&self.exec, template, input, &plan) } else { None };
         let timed = statement_timestamp::is_on_several(&plan)
             && (matches!(plan, Plan::Ddl(_)) || template.reads_clock(input));
-        Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed, server_checks })
+        Ok(AnnotatedPlan { plan, note, reading, lookup, check, timed, server_checks, used_imports })
     }
 
     /// Returns the write set entry of a statement that writes or locks rows, for COMMIT or for the

@@ -2,7 +2,7 @@
 //! replanned. A transaction already on the old owner continues, and the proxy acknowledges the hold
 //! only after it ends. See [`crate::cluster::holds`].
 
-use super::planned::{PlanObstacle, PlannedStatement};
+use super::planned::{AnnotatedPlan, PlanObstacle, PlannedStatement};
 use crate::{
     cluster::holds::{HELD_STATEMENT_MAX, ObservedHold, SCHEMA_HELD_STATEMENT_MAX},
     execute::{
@@ -28,7 +28,8 @@ use shardline_router::{
 use smallvec::SmallVec;
 use std::time::{Duration, Instant};
 
-/// A transaction's shards, each with an epoch no newer than that of its first statement there.
+/// A transaction's shards, each with an epoch no newer than that of its first statement there. An import's
+/// source also stands for its copy in the cluster.
 pub(crate) type EnteredShards = SmallVec<(ShardId, Epoch), 4>;
 
 /// Interval between attempts to release an expired hold.
@@ -40,7 +41,8 @@ const SWAP_WAIT_MAX: Duration = Duration::from_secs(5);
 impl Session {
     /// Records the shards that a plan is about to use, under a catalog snapshot of `epoch` that is
     /// still held. Outside a transaction, the snapshot alone marks the work in progress.
-    pub(super) fn enter_shards(&mut self, plan: &Plan, epoch: Epoch) {
+    pub(super) fn enter_shards(&mut self, annotated: &AnnotatedPlan, epoch: Epoch) {
+        let AnnotatedPlan { plan, used_imports, .. } = annotated;
         let transactional = self.exec.transaction.is_transactional();
         let writes = match plan {
             Plan::Single(single) => single.traits.writes || single.traits.locks,
@@ -53,6 +55,9 @@ impl Session {
             | Plan::Rewrite(..)
             | Plan::Refuse(_) => false,
         };
+        if writes || transactional {
+            used_imports.iter().for_each(|source| self.enter_shard(*source, epoch));
+        }
         if writes && transactional {
             self.exec.registration.set_writing(true);
         }
@@ -132,7 +137,9 @@ impl Session {
         // Its steps may have entered their shards under a hold that waits for it.
         let keeps_compound = is_in_compound || !branches.is_empty();
         self.entered.retain(|(shard, _)| {
-            branches.contains(shard) || (*shard == COMPOUND && keeps_compound)
+            branches.contains(shard)
+                || (*shard == COMPOUND && keeps_compound)
+                || (shard.is_import_source() && !branches.is_empty())
         });
         // Their entry epoch is unknown, but the acknowledgement of any later hold sees them.
         let epoch = self.exec.catalog().epoch;

@@ -15,11 +15,15 @@ use shardline_backend::state::SqlLiteral;
 use shardline_ddl::{shard::definition::texts, system_query};
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{
-    catalog::Catalog, er, id::Epoch, import::ImportRoute, privileges::Privileges,
+    catalog::Catalog,
+    er,
+    id::{Epoch, ShardId},
+    import::ImportRoute,
+    privileges::Privileges,
 };
 use shardline_passthrough::{
     SessionFacts,
-    admit::{ClusterStatement, Denial, Request},
+    admit::{Admission, ClusterStatement, Denial, Request},
     hold,
     locks::{self, SourceLock},
     sampler::{self, Sample},
@@ -28,11 +32,12 @@ use shardline_passthrough::{
 };
 use shardline_registry::{COMPOUND, WAITING_FOR_CUTOVER, WAITING_FOR_JOB};
 use shardline_router::{
+    named_tables::NamedTables,
     plan::{LockedTable, Plan, SessionStatement, ShowTarget, Single, TableName, Target},
     reserved::ROW_BY_ROW,
     template::{BindInput, Template},
 };
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 /// The variable with which an import's own sessions ask for the cluster's copy.
 pub(crate) const IMPORTER: &str = "shardline_importer";
@@ -53,6 +58,12 @@ fn with_facts<T>(session: &Session, run: impl FnOnce(SessionFacts<'_>) -> T) -> 
 
 fn began(session: &Session) -> Option<Epoch> {
     session.entered.iter().map(|(_, epoch)| *epoch).min()
+}
+
+/// See [`shardline_passthrough::admit::FirstUse`].
+fn first_use(session: &Session, source: ShardId) -> Option<Epoch> {
+    let uses = session.entered.iter().filter(|(shard, _)| [source, COMPOUND].contains(shard));
+    uses.map(|(_, epoch)| *epoch).min()
 }
 
 fn obstacle(denial: Denial) -> PlanObstacle {
@@ -97,25 +108,29 @@ pub(super) fn during_import(session: &Session, sql: &[u8], catalog: Arc<Catalog>
     with_facts(session, |facts| imports.passing_catalog(base, sql, facts)).unwrap_or(catalog)
 }
 
-/// Applies the imports' routes to a plan. Returns whether it now runs on a source.
+/// Applies the imports' routes to a plan. Returns the sources whose copies it uses; `None` if it now runs
+/// on a source.
 #[cold]
 pub(super) fn admit(
     session: &Session,
     (template, input): (&Template, &BindInput<'_>),
     context: StatementContext,
     plan: &mut Plan,
-) -> Result<bool, PlanObstacle> {
+) -> Result<Option<Vec<ShardId>>, PlanObstacle> {
     let shared = &session.exec.shared;
     if let Some(own) = session.importer {
         // Another proxy may have taken the import over, and even cut it over.
         let is_current = shared.lease.load().as_ref().is_some_and(|it| it.incarnation() == own);
-        return is_current.then_some(false).ok_or(PlanObstacle::Refused(SqlError::no_lease()));
+        return is_current
+            .then(|| Some(Vec::new()))
+            .ok_or(PlanObstacle::Refused(SqlError::no_lease()));
     }
     if session.user == PEER_USER && !template.traits().writes {
-        return Ok(false);
+        return Ok(Some(Vec::new()));
     }
     let imports = shared.pass_through.imports(input.catalog, &shared.pools);
-    let (began, is_super) = (began(session), session.may(Privileges::SUPER));
+    let began = &|source| first_use(session, source);
+    let is_super = session.may(Privileges::SUPER);
     let sees_all_of = &|database: &str, shown: Option<&ShowTarget>| {
         let rights = session.privileges(input.catalog);
         match shown {
@@ -134,7 +149,7 @@ pub(super) fn admit(
         .then(|| session.effects(template, input.sql, input.catalog, context));
     let (effects, hides_table) =
         (effects.flatten(), session.exec.temporary().hide_any(input.catalog));
-    let route = with_facts(session, |session| {
+    let admission = with_facts(session, |session| {
         let request = Request {
             template,
             input,
@@ -148,15 +163,62 @@ pub(super) fn admit(
         };
         imports.admit(request, plan)
     });
-    let route = match route {
+    match admission {
         // The import itself disables and enables them.
-        Err(Denial::EventsPaused(_)) if session.user == PEER_USER => None,
-        route => route.map_err(obstacle)?,
-    };
-    if let Some(route) = route.filter(|_| template.accesses_rows()) {
-        sample(session, route, template, input);
+        Err(Denial::EventsPaused(_)) if session.user == PEER_USER => Ok(Some(Vec::new())),
+        Err(denial) => Err(obstacle(denial)),
+        Ok(Admission::OnShards(sources)) => Ok(Some(sources)),
+        Ok(Admission::OnSource(route)) => {
+            if template.accesses_rows() {
+                sample(session, route, template, input);
+            }
+            Ok(None)
+        }
     }
-    Ok(route.is_some())
+}
+
+/// Fails a read of a database that was cut over after the transaction began. Its snapshot would lack the
+/// last changes of the source.
+#[cold]
+pub(super) fn check_snapshot(
+    session: &mut Session,
+    (sql, catalog): (&[u8], &Catalog),
+    plan: &mut Result<AnnotatedPlan, PlanObstacle>,
+) {
+    let shared = &session.exec.shared;
+    let imports =
+        catalog.has_imports().then(|| shared.pass_through.imports(catalog, &shared.pools));
+    let following =
+        BTreeSet::from_iter(imports.iter().flat_map(|it| it.following_databases()).cloned());
+    if session.exec.transaction.branches().is_empty() || session.user == PEER_USER {
+        session.following_databases = following;
+        return;
+    }
+    session.following_databases.extend(following.iter().cloned());
+
+    let traits = match plan.as_ref().map(|it| &it.plan) {
+        Ok(Plan::Single(single)) => single.traits,
+        Ok(Plan::Scatter(scatter)) => scatter.traits,
+        Ok(Plan::Compute(compute)) => compute.statement.traits,
+        _ => return,
+    };
+    let switched = &session.following_databases - &following;
+    if switched.is_empty() || traits.writes || traits.locks || !session.exec.keeps_one_snapshot() {
+        return;
+    }
+    let NamedTables { tables, calls, .. } =
+        NamedTables::of(sql, &session.view()).unwrap_or_default();
+    let may_use_any = |database: &str, name: &str| {
+        catalog.table(database, name).is_some_and(|it| it.is_view())
+            || catalog.function(database, name).is_some_and(|it| !it.tables.is_empty())
+    };
+    if tables
+        .iter()
+        .any(|it| switched.contains(&it.database) || may_use_any(&it.database, &it.table))
+        || calls.iter().any(|(database, name)| may_use_any(database, name))
+    {
+        *plan = Err(PlanObstacle::SnapshotTooOld);
+    }
 }
 
 /// Lets a write that passes through give the source's triggers its session's state, and a schema
@@ -269,24 +331,25 @@ pub(super) fn enter(
         return;
     }
     let shared = &session.exec.shared;
-    let (imports, began) = (shared.pass_through.imports(catalog, &shared.pools), began(session));
-    let mut admitted = imports.admit_unplanned(began);
-    // Each of its rows would pass through, after the proxy had fired the source's triggers too.
-    if matches!(plan, Ok(AnnotatedPlan { plan: Plan::Steps(_), .. }))
-        && source_of(catalog).is_none()
-    {
-        admitted = admitted.and(with_facts(session, |session| {
-            imports.admit_on_shards(ClusterStatement {
-                sql,
-                catalog,
-                session,
-                began,
-                writes: true,
-                reached: &[],
-            })
-        }));
+    let imports = shared.pass_through.imports(catalog, &shared.pools);
+    let began = &|source| first_use(session, source);
+    let may_use_import = match plan {
+        // Each of its rows would pass through, after the proxy had fired the source's triggers too.
+        Ok(AnnotatedPlan { plan: Plan::Steps(steps), .. }) if source_of(catalog).is_none() => {
+            let named = with_facts(session, |session| {
+                let statement =
+                    ClusterStatement { sql, catalog, session, began, writes: true, reached: &[] };
+                imports.admit_on_shards(statement)
+            });
+            let mut reached = steps.tables.values().map(|it| &it.table.database);
+            named.map(|sources| !sources.is_empty() || reached.any(|it| imports.has(it)))
+        }
+        _ => Ok(true),
+    };
+    if matches!(may_use_import, Ok(false)) {
+        return;
     }
-    match admitted {
+    match may_use_import.and(imports.admit_unplanned(began)) {
         Ok(()) => session.enter_shard(COMPOUND, catalog.epoch),
         Err(denial) => *plan = Err(obstacle(denial)),
     }

@@ -8,7 +8,7 @@ use crate::{
 use shardline_error::SqlError;
 use shardline_model::{
     catalog::Catalog,
-    id::{Epoch, TableId},
+    id::{Epoch, ShardId, TableId},
 };
 use shardline_router::{
     plan::{IndexLookup, Plan, Rewrite},
@@ -49,6 +49,8 @@ pub(crate) struct AnnotatedPlan {
     /// Whether the statement reads the clock on several servers.
     pub(super) timed: bool,
     pub(super) server_checks: ServerChecks,
+    /// The sources of the imports whose copies it uses.
+    pub(super) used_imports: Vec<ShardId>,
 }
 
 impl AnnotatedPlan {
@@ -63,6 +65,7 @@ impl AnnotatedPlan {
             check: None,
             timed: false,
             server_checks,
+            used_imports: Vec::new(),
         }
     }
 }

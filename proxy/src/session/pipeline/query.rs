@@ -70,7 +70,7 @@ impl Session {
         if self.exec.transaction.is_transactional() && planned.runs_on_shards() {
             self.exec.count_statement(now);
         }
-        if let Ok(AnnotatedPlan { plan, .. }) = &planned.plan {
+        if let Ok(plan) = &planned.plan {
             self.enter_shards(plan, planned.catalog.epoch);
         }
         self.allow_restart(&planned);
@@ -157,6 +157,7 @@ impl Session {
     ) -> PlannedStatement {
         let mut catalog = self.exec.catalog_of(statement.sql);
         let has_imports = catalog.has_imports();
+        let own = (has_imports || !self.following_databases.is_empty()).then(|| catalog.clone());
         if has_imports {
             catalog = import::during_import(self, statement.sql, catalog);
         }
@@ -167,6 +168,9 @@ impl Session {
         if has_imports {
             import::admit_to_standby(self, (statement.sql, &catalog), &mut plan);
             import::enter(self, (statement.sql, &catalog), &mut plan);
+        }
+        if let Some(own) = own {
+            import::check_snapshot(self, (statement.sql, &own), &mut plan);
         }
         let about_last = matches!(
             &plan,
@@ -350,7 +354,7 @@ impl Session {
                     planned = self.planned(statement, None);
                 }
                 plan => {
-                    if let Ok(AnnotatedPlan { plan, .. }) = &plan {
+                    if let Ok(plan) = &plan {
                         self.enter_shards(plan, catalog.epoch);
                     }
                     return Ok(PlannedStatement { catalog, plan });
