@@ -9,6 +9,29 @@ mod slow {
     use shardline_tests::{replica::Replica, sql};
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn row_with_several_unique_keys_replaces_only_its_own_copy() -> Result<()> {
+        let (cluster, mut client) = start(&["--shards", "2"], &[]).await?;
+        let replica = Replica::from_dump(cluster.sql_port(), &["d"], false).await?;
+        let script = [
+            "CREATE TABLE t (id INT PRIMARY KEY, k INT NOT NULL UNIQUE) SHARD BY RANGE (k) \
+             (VALUES LESS THAN (100) ON s1, VALUES LESS THAN (MAXVALUE) ON s2)",
+            &format!("INSERT INTO t VALUES {}", values(1..=20, "# * 10")),
+        ];
+        sql::run(&mut client, &script).await?;
+        let start = "rebalance start --table d.t --range 50..100 --to s2 --until ready --yes";
+        ends_with(&cluster, 0, &Vec::from_iter(start.split(' '))).await?;
+
+        sql::run(&mut client, &["UPDATE t SET k = k + 1000 WHERE id IN (5, 6)"]).await?;
+        assert_eq!(sql::error_of(&mut client, "UPDATE t SET k = 150 WHERE id = 7").await?, 1062);
+        let job = cluster.catalog().await?.last_ids.job.to_string();
+        ends_with(&cluster, 0, &["rebalance", "cutover", &job]).await?;
+        sql::run(&mut client, &["UPDATE t SET k = 1 WHERE id = 8"]).await?;
+        let found = sql::rows(&mut client, "SELECT COUNT(*), SUM(k) FROM t").await?;
+        assert_eq!(found, [["20", "4021"]]);
+        replica.compare(&mut client, "d").await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_row_that_meets_its_copy_is_logged_as_an_insert() -> Result<()> {
         let (cluster, mut client) = start(&["--shards", "2"], &[]).await?;
         let replica = Replica::from_dump(cluster.sql_port(), &["d"], false).await?;

@@ -26,7 +26,7 @@ const DELETED_MAX: u64 = 200;
 pub(super) struct Batch {
     pub(super) sql: Vec<u8>,
     pub(super) rows: u64,
-    /// Whether new rows overwrite rows with their primary keys.
+    /// Whether the shard may have unowned copies with the primary keys of its new rows.
     pub(super) replaces: bool,
     /// Whether the server generates the id of a row.
     pub(super) generates_id: bool,
@@ -51,8 +51,7 @@ impl Batch {
             (RowChangeKind::Changed | RowChangeKind::New, 0) => {
                 let names: Vec<String> =
                     outcome.columns.iter().map(|column| quote_identifier(&column.name)).collect();
-                let verb = if self.replaces { "REPLACE" } else { "INSERT" };
-                self.text(&format!("{verb} INTO {table} ({}) VALUES ", names.join(",")));
+                self.text(&format!("INSERT INTO {table} ({}) VALUES ", names.join(",")));
             }
             (RowChangeKind::Changed | RowChangeKind::New, _) => self.text(","),
         }
@@ -94,12 +93,20 @@ impl Batch {
         Ok(())
     }
 
-    /// The statements that remove the copies which its rows would overwrite, so that those are logged as
-    /// inserts. The first write locks each key, even if a move has yet to insert its copy.
+    /// The statements that remove the copies of its rows. The first write changes no existing row, but locks each
+    /// key, even if a move has yet to insert its copy.
     pub(super) fn remove_copies(&self, outcome: &RowDelta) -> [Vec<u8>; 4] {
         let [begin, end] = UNOWNED_SAVEPOINTS.map(|name| format!("SAVEPOINT {name}").into_bytes());
+        let column =
+            outcome.columns.first().map(|it| quote_identifier(&it.name)).unwrap_or_default();
+        let lock = format!(" ON DUPLICATE KEY UPDATE {column}={column}");
         let delete = format!("DELETE FROM {} WHERE ", full_name(&outcome.table));
-        [begin, self.sql.clone(), [delete.as_bytes(), &self.keys].concat(), end]
+        [
+            begin,
+            [&self.sql, lock.as_bytes()].concat(),
+            [delete.as_bytes(), &self.keys].concat(),
+            end,
+        ]
     }
 
     /// Whether the batch has reached its row limit.

@@ -2,7 +2,7 @@
 //! shard key to one of that shard, the row must overwrite its own copy. No I/O.
 
 use super::batch::RowChangeKind;
-use shardline_model::catalog::{Catalog, Table};
+use shardline_model::catalog::Catalog;
 use shardline_router::plan::RowDelta;
 use shardline_wire::row::TextRow;
 use std::collections::HashSet;
@@ -13,9 +13,7 @@ pub(super) struct MovedKeys(Option<HashSet<Vec<Vec<u8>>>>);
 impl MovedKeys {
     pub(super) fn new(delta: &RowDelta, catalog: &Catalog) -> Self {
         let has_copies = catalog.table_by_id(delta.id).is_some_and(|table| {
-            (delta.moves || delta.replaces())
-                && conflicts_only_by_primary_key(table)
-                && catalog.has_unowned_rows(table)
+            (delta.moves || delta.replaces()) && catalog.has_unowned_rows(table)
         });
         Self(has_copies.then(HashSet::new))
     }
@@ -37,18 +35,4 @@ impl MovedKeys {
         }
         false
     }
-}
-
-/// Whether a REPLACE can delete no row with another primary key.
-fn conflicts_only_by_primary_key(table: &Table) -> bool {
-    // A key may have only a prefix of a string.
-    let is_whole = |name: &String| {
-        let kind = table.column(name).map_or("", |it| it.type_name());
-        ["char", "binary", "text", "blob"].iter().all(|it| !kind.ends_with(it))
-    };
-    let Some((first, others)) = table.unique_keys.split_first() else { return false };
-    let contains_first = |columns: &[String]| {
-        first.columns.iter().all(|name| is_whole(name) && columns.contains(name))
-    };
-    others.iter().all(|key| contains_first(&key.columns))
 }
