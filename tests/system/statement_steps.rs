@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use mysql_async::{Conn, prelude::Queryable};
-use shardline_tests::{Cluster, ClusterConfig, sql};
+use shardline_tests::{Cluster, ClusterConfig, UpCluster, sql};
 
 const ROWS: u64 = 2_000;
 
@@ -359,4 +359,35 @@ mod slow {
         assert_eq!(found, [["280", "70010010"]]);
         Ok(())
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn last_insert_id_with_an_argument_is_in_the_response() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let schema = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, code INT NOT NULL UNIQUE, n INT) SHARD BY HASH (id)",
+        "CREATE TRIGGER added AFTER INSERT ON t FOR EACH ROW SET @added = NEW.id",
+        "INSERT INTO t VALUES (7, 2, 40)",
+    ];
+    sql::run(&mut client, &schema).await?;
+    let upsert = "INSERT INTO t (code) VALUES (2) ON DUPLICATE KEY UPDATE id = LAST_INSERT_ID(id)";
+    let trigger =
+        "CREATE TRIGGER changed BEFORE UPDATE ON t FOR EACH ROW SET @changed = NEW.id + NEW.n";
+    for (statement, id) in [
+        (upsert, Some(7)),
+        (upsert, Some(7)),
+        ("UPDATE t SET n = LAST_INSERT_ID(n + 1)", Some(41)),
+        ("UPDATE t SET n = n + 1", None),
+        // A server does not report the value after a trigger has run.
+        (trigger, None),
+        (upsert, None),
+        ("UPDATE t SET n = LAST_INSERT_ID(n + 1)", None),
+    ] {
+        sql::run(&mut client, &[statement]).await?;
+        assert_eq!(client.last_insert_id(), id, "{statement}");
+    }
+    Ok(())
 }

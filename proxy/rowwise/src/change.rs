@@ -3,6 +3,7 @@
 use crate::{
     Host, Outcome, Run, TypedValue, Value,
     batch::{Batch, Write},
+    clauses::Clauses,
     row::{Reference, Row, TableInfo},
     sql::Expression,
     streaming::RowFilter,
@@ -10,13 +11,16 @@ use crate::{
 use shardline_error::SqlError;
 use shardline_model::{
     details::{ReferentialAction, RowEvent},
+    id::TableId,
     sql::quote_identifier,
 };
 use shardline_programs::interpreter::InvalidCopies;
-use shardline_router::side_effects;
-use shardline_router::write_plan::batching::counts_rows;
-use shardline_router::write_plan::effects::is_checked_in_order;
-use shardline_router::write_statement::{Change, Sql, Target};
+use shardline_router::{
+    lexer::SqlMode,
+    side_effects,
+    write_plan::{batching::counts_rows, effects::is_checked_in_order},
+    write_statement::{Change, Sql, Target},
+};
 use std::{borrow::Cow, collections::BTreeSet};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -125,6 +129,32 @@ fn check_joined_rows(count: usize) -> Result<(), SqlError> {
         "a statement that changes several tables with cross-shard foreign keys or triggers matches over {JOINED_ROWS_MAX} rows"
     );
     Err(SqlError::not_supported(what, "change one table at a time, or narrow the WHERE clause"))
+}
+
+/// How a DELETE without a sort or a join finds its rows. A referential action of an earlier row may take a
+/// later one out of it.
+#[derive(Clone)]
+pub(crate) struct Scan {
+    table: TableId,
+    alias: Option<String>,
+    condition: Sql,
+}
+
+impl Scan {
+    fn of(change: &Change, mode: SqlMode) -> Option<Self> {
+        let [target] = &change.targets[..] else { return None };
+        let sql =
+            [b"SELECT 1 FROM ", &change.selection[..], b" ", &change.order_and_limit].concat();
+        let query = Clauses::of(&sql, mode).filter(|it| {
+            target.assignments.is_empty()
+                && !it.is_join()
+                && !it.reads(&target.table, false)
+                && it.follows_key_order(Some(&target.table))
+        })?;
+        let filter = Some(query.clause("WHERE")).filter(|it| !it.is_empty())?;
+        let condition = [query.text(filter.start + 1..filter.end), b"\n"].concat();
+        Some(Self { table: target.table.id, alias: target.alias.clone(), condition })
+    }
 }
 
 /// A row that is to be updated or deleted.
@@ -237,6 +267,7 @@ impl<H: Host> Run<'_, H> {
             change.targets.iter().map(|it| (self.info(&it.table), self.assignments(it))),
         );
         let (mut locked, sorts_here) = self.lock_rows(change).await?;
+        self.scan = Scan::of(change, self.settings.mode);
         let mut total = Outcome::default();
         let mut found = vec![Vec::new(); targets.len()];
         let mut seen = vec![BTreeSet::new(); targets.len()];
@@ -457,7 +488,16 @@ impl<H: Host> Run<'_, H> {
 
     /// Deletes a locked row, firing its triggers. Returns 0 if it is gone, or IGNORE skips it.
     async fn delete_row(&mut self, info: &TableInfo, row: Row) -> Result<u64, H::Failure> {
-        let Some(row) = self.current(info, row).await? else {
+        let mut current = self.current(info, row.clone()).await?;
+        if let Some(scan) = self.scan.clone().filter(|it| it.table == info.table.id)
+            && current.as_ref().is_some_and(|it| *it != row)
+        {
+            let from = locked_row(info, scan.alias.as_deref(), &row);
+            if !self.passes(&mut RowFilter::default(), Some(scan.condition), &from, false).await? {
+                current = None;
+            }
+        }
+        let Some(row) = current else {
             self.vanished += 1;
             return Ok(0);
         };

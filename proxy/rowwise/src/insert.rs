@@ -5,6 +5,7 @@ use crate::{
     BATCH_ROWS, Host, Outcome, Run, Value,
     assigned_columns::read_by_default,
     batch::{Batch, Write},
+    clauses::Clauses,
     constraints::{is_about_row, is_failed_check, is_violation},
     row::{Row, TableInfo},
     sql::{Expression, columns_read},
@@ -65,6 +66,18 @@ impl<H: Host> Run<'_, H> {
         let rows = insert.rows.iter().map(|row| row.iter());
         let mut rows =
             new_rows(insert, rows, |sql, column| Expression::for_column(sql, column, mode))?;
+        // A server reads the statement's own table before it writes a row.
+        let reads_target = |it: &Expression| {
+            Clauses::of(&[b"DO ", &it.sql[..]].concat(), mode)
+                .is_some_and(|it| it.reads(&insert.table, false))
+        };
+        if rows.len() > 1 && has_subquery(insert, &rows) {
+            let is_early =
+                |at: &usize| rows.iter().any(|row| row[*at].as_ref().is_some_and(reads_target));
+            let early = Vec::from_iter(insert.columns.iter().copied().filter(is_early));
+            self.resolve(insert, &mut rows, &early).await?;
+        }
+
         let mut total = Outcome::default();
         let is_serial = self.plan.changed_state.is_some();
         self.insert_rows(insert, &info, &mut rows, is_serial, &mut total).await?;
@@ -369,7 +382,12 @@ impl<H: Host> Run<'_, H> {
         wanted.sort_unstable();
         let mut clocks = self.defaulted_clocks(info, row);
         self.resolve(insert, std::slice::from_mut(row), &wanted).await?;
-        let assigned = self.fire_before_insert(info, row).await?;
+        let fired = self.fire_before_insert(info, row).await;
+        if fired.as_ref().err().and_then(H::error_of).is_some() {
+            self.resolve(insert, std::slice::from_mut(row), &insert.columns).await?;
+            self.check_values(info, self.known(info, row), &insert.columns).await?;
+        }
+        let assigned = fired?;
         clocks.retain(|at| !assigned.contains(at));
         self.check_nulls(insert, row).await?;
 

@@ -124,6 +124,9 @@ pub trait Host {
     /// The invalid values that [`Self::write`] accepts, because the statement copies them.
     fn invalid_copies(&mut self) -> &mut InvalidCopies;
 
+    /// The session's LAST_INSERT_ID().
+    fn last_insert_id(&self) -> u64;
+
     /// The distance between the AUTO_INCREMENT values that the proxy generates for one statement.
     fn id_step(&self) -> u64;
 
@@ -273,8 +276,10 @@ struct Run<'r, H> {
     deleting: Vec<(TableId, row::Row)>,
     /// How many rows IGNORE skipped because of a constraint.
     skipped: u64,
-    /// How many locked rows a referential action deleted before their turn.
+    /// How many locked rows a referential action deleted, or took out of the selection, before their turn.
     vanished: u64,
+    /// The table and condition of a DELETE that tests each row in its turn.
+    scan: Option<change::Scan>,
 }
 
 impl<'r, H: Host> Run<'r, H> {
@@ -299,6 +304,7 @@ impl<'r, H: Host> Run<'r, H> {
             deleting: Vec::new(),
             skipped: 0,
             vanished: 0,
+            scan: None,
         }
     }
 

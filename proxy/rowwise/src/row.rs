@@ -457,6 +457,19 @@ impl<H: Host> Run<'_, H> {
         Ok(())
     }
 
+    /// Fails if one of these values does not fit its column. A server finds that before a trigger can fail.
+    pub(crate) async fn check_values(
+        &mut self,
+        info: &TableInfo,
+        mut row: Row,
+        columns: &[usize],
+    ) -> Result<(), H::Failure> {
+        let copies = self.host.invalid_copies();
+        let is_new = |at: &usize| !copies.has(&info.table.columns[*at]);
+        let columns = Vec::from_iter(columns.iter().copied().filter(is_new));
+        self.convert(info, &mut row, &columns).await
+    }
+
     /// Returns what a column stores for a value. With `is_lenient`, one that does not fit is adjusted.
     pub(crate) async fn convert_value(
         &mut self,

@@ -9,7 +9,10 @@ use crate::{
 use shardline_error::SqlError;
 use shardline_model::{details::RowEvent, er};
 use shardline_router::{
-    write_plan::{batching::reads_shared_state, generated_values::are_read},
+    write_plan::{
+        batching::{reads_shared_state, sets_insert_id},
+        generated_values::are_read,
+    },
     write_statement::Sql,
 };
 use std::collections::BTreeSet;
@@ -25,6 +28,7 @@ impl<H: Host> Run<'_, H> {
         mut assignments: Assignments,
     ) -> Result<(Outcome, Option<Row>), H::Failure> {
         let mode = self.settings.mode;
+        let sets_id = assignments.iter().any(|it| sets_insert_id(&it.1.sql, mode));
         let mut used = info.used(true, RowEvent::Update);
         let generates = used.iter().any(|at| info.table.columns[*at].generated);
         let fires_first = info.triggers(true, RowEvent::Update).next().is_some();
@@ -56,7 +60,13 @@ impl<H: Host> Run<'_, H> {
         if generates {
             self.generate(info, &mut wanted).await?;
         }
-        for at in self.fire(info, (true, RowEvent::Update), old, &mut wanted).await? {
+        let fired = self.fire(info, (true, RowEvent::Update), old, &mut wanted).await;
+        if fired.as_ref().err().and_then(H::error_of).is_some() {
+            let columns = Vec::from_iter(assignments.iter().map(|it| it.0));
+            let new = self.assign(info, alias, old, &mut assignments, &columns).await?;
+            self.check_values(info, new, &columns).await?;
+        }
+        for at in fired? {
             // This mode allows only one assignment to a column.
             assignments.retain(|it| !mode.simultaneous_assignment || it.0 != at);
             assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
@@ -98,7 +108,13 @@ impl<H: Host> Run<'_, H> {
             show_times(&mut new);
         }
         self.fire(info, (false, RowEvent::Update), old, &mut new).await?;
-        Ok((outcome, Some(new)))
+        // A query may have evaluated LAST_INSERT_ID(expr). After a trigger, a server does not report it.
+        let has_fired = fires_first || info.triggers(false, RowEvent::Update).next().is_some();
+        let insert_id = match sets_id && !has_fired {
+            true => outcome.last_insert_id.unwrap_or(self.host.last_insert_id()),
+            false => 0,
+        };
+        Ok((Outcome { insert_id, ..outcome }, Some(new)))
     }
 
     /// Updates a locked row and enforces its constraints. Also returns the new row.

@@ -271,7 +271,8 @@ impl<H: Host> Run<'_, H> {
             .auto_increment
             .and_then(|id| updated.as_ref()?[id].as_ref()?.integer())
             .filter(|_| changed > 0);
-        let insert_id = done.last_insert_id.or(id.map(|id| id as u64)).unwrap_or(0);
+        let insert_id =
+            Some(done.insert_id).filter(|it| *it > 0).or(id.map(|id| id as u64)).unwrap_or(0);
         Ok(Outcome {
             affected: done.affected + changed,
             insert_id,

@@ -101,6 +101,11 @@ pub fn counts_rows(sql: &[u8], mode: SqlMode) -> bool {
         .is_ok_and(|it| functions::numbers_rows(&it) || functions::has_seeded_rand(&it))
 }
 
+/// Whether an expression calls `LAST_INSERT_ID(expr)`.
+pub fn sets_insert_id(sql: &[u8], mode: SqlMode) -> bool {
+    Pieces::of(sql, mode).is_ok_and(|it| functions::sets_insert_id(&it))
+}
+
 /// Whether a trigger could change an expression's value: it reads a user variable or a table.
 pub fn reads_shared_state(sql: &[u8], mode: SqlMode, catalog: &Catalog) -> bool {
     let reads = |it: Pieces<'_>| {

@@ -35,6 +35,10 @@ pub enum Storage {
     Json,
     /// Its Unix time.
     Timestamp,
+    /// Its literal, but a `TIME` as such, which gets the current date: `DATE` and `DATETIME`.
+    Date,
+    /// Its literal, but a `DATE` as such, which is midnight.
+    Time,
     /// Its literal.
     Other,
 }
@@ -88,6 +92,10 @@ impl<'t> DataType<'t> {
             Storage::Json
         } else if self.is("timestamp") {
             Storage::Timestamp
+        } else if self.is_any(&["date", "datetime"]) {
+            Storage::Date
+        } else if self.is("time") {
+            Storage::Time
         } else {
             Storage::Other
         }

@@ -317,7 +317,13 @@ impl TypedValue {
                 return Some(Value::Encoded { charset: "binary", bytes: bytes.clone() });
             }
             (Storage::Float, _) => Number,
-            (Storage::EmptyMember, _) => Storage::Other,
+            (Storage::Date | Storage::Timestamp, _) if self.kind == Kind::Temporal("TIME") => {
+                return Some(Value::Number(self.typed()));
+            }
+            (Storage::Time, _) if self.kind == Kind::Temporal("DATE") => {
+                return Some(Value::Number(self.typed()));
+            }
+            (Storage::EmptyMember | Storage::Date | Storage::Time, _) => Storage::Other,
             (Char | Varbinary, Value::Number(_)) => return Some(self.literal.clone()),
             (Char, _) => Text,
             (Varbinary, _) => Binary,

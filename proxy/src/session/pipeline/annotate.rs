@@ -87,6 +87,13 @@ impl Session {
         if template.traits().writes {
             match self.server_checks(template, input, context, &mut plan, note.as_ref()) {
                 Some(checks) => server_checks = checks,
+                None if matches!(&plan, Plan::Write(write) if write.load.is_some()) => {
+                    return Err(PlanObstacle::Refused(SqlError::not_supported(
+                        "LOAD DATA cannot have SET or user variables if the proxy checks the table's foreign keys \
+                         or fires its triggers",
+                        "load the file into another table, and then use INSERT .. SELECT",
+                    )));
+                }
                 None => return self.plan_steps(template, input.sql, input.catalog, no_steps()),
             }
         }

@@ -344,3 +344,28 @@ INSERT INTO login (id, name, closed) VALUES (1, 'a', NULL), (2, 'a', '2024-01-01
 #! mariadb
 UPDATE IGNORE login SET closed = NULL WHERE id = 2;
 SELECT * FROM mood_log WHERE id = 200;
+
+-- A TIME gets the current date, and a DATE is midnight.
+CREATE TABLE slot (id INT PRIMARY KEY, at TIME, day DATE) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE booking (id INT PRIMARY KEY, slot INT, due DATETIME, due_day DATE, stamp TIMESTAMP NULL, at TIME, FOREIGN KEY (slot) REFERENCES slot (id)) /*!999999 SHARD BY HASH (id) */;
+SET timestamp = 1700000000;
+INSERT INTO slot VALUES (1, '10:11:12', '2020-01-02'), (2, '14:30:00', NULL), (3, '09:00:00', '2021-03-04');
+INSERT INTO booking SELECT id + 10, id, at, at, at, day FROM slot;
+SELECT * FROM booking ORDER BY id;
+CREATE TRIGGER booking_added BEFORE INSERT ON booking FOR EACH ROW SET @due = NEW.due, NEW.stamp = NEW.at;
+INSERT INTO booking (id, due, at) VALUES (1, TIME'10:11:12', '08:07:06');
+UPDATE booking b JOIN slot s ON s.id = 4 - b.slot SET b.due = s.at, b.slot = s.id;
+SELECT *, CONCAT(@due) FROM booking ORDER BY id;
+SET timestamp = DEFAULT;
+
+-- A value that does not fit fails before a trigger can.
+CREATE TABLE guarded (id INT PRIMARY KEY, n INT, small TINYINT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER guard_insert BEFORE INSERT ON guarded FOR EACH ROW IF NEW.n = 13 THEN SET @refused = 1; SIGNAL SQLSTATE '45000'; END IF;
+CREATE TRIGGER guard_update BEFORE UPDATE ON guarded FOR EACH ROW IF NEW.n = 13 THEN SET @refused = 1; SIGNAL SQLSTATE '45000'; END IF;
+INSERT INTO guarded VALUES (1, 1, 1);
+#! error 1264
+INSERT INTO guarded VALUES (2, 13, 999 + 1);
+#! error 1264
+UPDATE guarded SET n = 13, small = small + 1000;
+#! error 1644
+UPDATE guarded SET n = 13, small = NULL;

@@ -134,3 +134,15 @@ UPDATE source SET amount = balance() * 1000 + charge() + balance() * 1000000 WHE
 SELECT amount FROM source WHERE id = 1;
 SELECT balance(), charge(), balance() + charge() FROM source WHERE id < 3;
 SELECT balance() * 1000 + charge();
+
+-- A DELETE tests each row in its turn, after the referential actions of the earlier ones.
+CREATE TABLE employee (id INT PRIMARY KEY, name CHAR(1), boss INT, FOREIGN KEY (boss) REFERENCES employee (id) ON DELETE SET NULL) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO employee (id, boss) VALUES (1, NULL), (2, 1), (3, 2), (4, 3), (5, 4), (6, 5);
+DELETE FROM employee WHERE boss + 0 IN (1, 2);
+DELETE FROM employee WHERE boss + 0 > 2 LIMIT 2;
+SELECT id, boss FROM employee ORDER BY id;
+
+-- Subqueries in VALUES read their own table before the first row is written.
+#! mariadb
+INSERT INTO posting VALUES ((SELECT IFNULL(MAX(id), 0) + 1 FROM posting p), 1, 0), ((SELECT IFNULL(MAX(id), 0) + 2 FROM posting p), 1, 0);
+SELECT id FROM posting ORDER BY id;

@@ -243,6 +243,10 @@ impl Host for SessionHost<'_> {
         &mut self.invalid_copies
     }
 
+    fn last_insert_id(&self) -> u64 {
+        self.session.exec.values().last_insert_id
+    }
+
     fn id_step(&self) -> u64 {
         self.session.exec.variables.id_series().map_or(1, |(step, _)| step)
     }
