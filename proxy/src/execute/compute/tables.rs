@@ -23,6 +23,7 @@ use shardline_router::{
     lexer::SqlMode,
     plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName},
 };
+use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeMap, sync::Arc};
 
 impl ComputeConnection {
@@ -96,14 +97,15 @@ impl ComputeConnection {
         let full = full_name(&fetch.table);
         let real = full_name(fetch.temp_table.of.as_ref().unwrap_or(&fetch.table));
         self.tables.begin_creating();
+        let unreadable =
+            || SqlError::internal(format!("cannot read the definition of table {real}"));
         // MySQL can neither skip CHECK constraints nor rename a table if their names would clash.
         if fetch.temp_table.has_periods
             || fetch.temp_table.is_materialized
             || fetch.temp_table.needs_exact_defaults
             || (self.reads_once() && self.definition(&real).await?.contains(" CHECK ("))
         {
-            let why = SqlError::internal(format!("cannot read the definition of table {real}"));
-            self.create_from_definition(&real, fetch, why).await?;
+            self.create_from_definition(&real, fetch, unreadable()).await?;
             return self.finish_table(fetch, &full).await;
         }
         let aside = TableName {
@@ -112,7 +114,16 @@ impl ComputeConnection {
         };
         let aside = full_name(&aside);
         let make = format!("CREATE TEMPORARY TABLE {aside} LIKE {real}");
-        match self.connection.query_ok(make.as_bytes()).await {
+        let made = self.connection.query_ok(make.as_bytes()).await;
+        // MariaDB warns that it strips system versioning, and drops the unique keys with it.
+        let has_lost_keys = made.as_ref().is_ok_and(|it| it.warnings > 0)
+            && !self.reads_once()
+            && ShownTable::parse(&self.definition(&real).await?).is_versioned();
+        match made {
+            Ok(_) if has_lost_keys => {
+                self.run(&format!("DROP TEMPORARY TABLE {aside}")).await?;
+                self.create_from_definition(&real, fetch, unreadable()).await?;
+            }
             Ok(_) => {
                 let useless = match &fetch.keyed_columns {
                     Some(keyed_columns) if many => self.useless_keys(&aside, keyed_columns).await?,
