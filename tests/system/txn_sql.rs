@@ -254,6 +254,7 @@ async fn a_branch_is_found_by_its_age_and_settled_with_its_locks() -> Result<()>
     }
     let found = run::rows(&mut other, &sql::scan()).await?;
     assert_eq!(found.len(), 2, "{found:?}");
+    assert!(found.iter().all(|row| row[5] == "1"), "their age is doubtful: {found:?}");
     assert_eq!(send(&mut other, &sql::lock_branch_row(xid(2))).await, None);
     assert_eq!(send(&mut other, &sql::finish_compensation(xid(2), &locks("2"))).await, None);
     assert_eq!(run::rows(&mut other, &sql::scan()).await?.len(), 1);

@@ -17,7 +17,9 @@ use shardline_txn::{
     forget::CommittedTxn,
     lock_key::LockSet,
     outcome::{AbortResult, BranchResolution},
-    recovery::{Command, Event, InDoubtTxn, Resolution, Resolver, SCAN_PERIOD, SCAN_ROWS_MAX},
+    recovery::{
+        Command, Event, InDoubtTxn, Resolution, Resolver, SCAN_AGE, SCAN_PERIOD, SCAN_ROWS_MAX,
+    },
     rules::Rules,
     sql::{self, PREPARED, TxnParticipants},
     xid::Xid,
@@ -68,6 +70,8 @@ pub(crate) struct DiscoveredTxn {
     pub(crate) resolving: bool,
     /// Whether a resolver has learned that it is aborted.
     is_aborted: bool,
+    /// Whether its time may be a client's, so that only this proxy's clock tells its age.
+    has_doubtful_age: bool,
 }
 
 impl Recovery {
@@ -152,21 +156,13 @@ impl Recovery {
         let rows = self.control.query(shard, &sql::scan()).await?.rows;
         self.branch_resolver.logs.sample(shard).await?;
         let all = rows.len() < SCAN_ROWS_MAX;
-        let found: Vec<(InDoubtTxn, u64)> = rows.iter().filter_map(|row| in_doubt(row)).collect();
-        let there: BTreeSet<Xid> = found.iter().map(|(in_doubt, _)| in_doubt.xid).collect();
+        let found: Vec<DiscoveredTxn> = rows.iter().filter_map(|row| discovered(row)).collect();
+        let there: BTreeSet<Xid> = found.iter().map(|it| it.in_doubt.xid).collect();
         if all {
             self.branch_resolver.stuck.retain(shard, &there, scanned);
         }
         let mut seen = self.seen.lock();
-        for (in_doubt, anchor_thread) in found {
-            let fresh = DiscoveredTxn {
-                in_doubt,
-                anchor_thread,
-                since: Instant::now(),
-                on: BTreeSet::new(),
-                resolving: false,
-                is_aborted: false,
-            };
+        for fresh in found {
             seen.entry(fresh.in_doubt.xid).or_insert(fresh).on.insert(shard);
         }
         seen.retain(|xid, one| {
@@ -179,7 +175,8 @@ impl Recovery {
             // A stuck transaction waits for an operator or for its next retry.
             let is_stuck =
                 |shard: &ShardId| self.branch_resolver.stuck.is_fresh(one.in_doubt.xid, *shard);
-            !one.resolving && one.on.contains(&shard) && !one.on.iter().all(is_stuck)
+            let is_old = !one.has_doubtful_age || one.since.elapsed() >= SCAN_AGE;
+            is_old && !one.resolving && one.on.contains(&shard) && !one.on.iter().all(is_stuck)
         };
         Ok(seen.values().filter(wanted).map(|one| one.in_doubt.xid).collect())
     }
@@ -374,11 +371,21 @@ impl Drop for ResolverGuard {
 }
 
 /// Parses a row of [`sql::scan`].
-fn in_doubt(row: &[Option<Bytes>]) -> Option<(InDoubtTxn, u64)> {
-    let [Some(xid), Some(anchor), Some(participants), Some(thread), Some(_locks)] = row else {
+fn discovered(row: &[Option<Bytes>]) -> Option<DiscoveredTxn> {
+    let [Some(xid), Some(anchor), Some(participants), Some(thread), Some(_locks), Some(doubtful)] =
+        row
+    else {
         return None;
     };
     let anchor = ShardId(number(anchor)?.try_into().ok()?);
     let branches = sql::participants_of(participants)?.into();
-    Some((InDoubtTxn { xid: xid_of(xid)?, anchor, branches }, number(thread)?))
+    Some(DiscoveredTxn {
+        in_doubt: InDoubtTxn { xid: xid_of(xid)?, anchor, branches },
+        anchor_thread: number(thread)?,
+        since: Instant::now(),
+        on: BTreeSet::new(),
+        resolving: false,
+        is_aborted: false,
+        has_doubtful_age: number(doubtful)? != 0,
+    })
 }

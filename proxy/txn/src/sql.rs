@@ -466,12 +466,13 @@ pub fn sweep(incarnation: Incarnation) -> Packet {
         .then(StatementRole::Commit, "COMMIT")
 }
 
-/// Selects old prepared branches, oldest first: xid, anchor, participants, anchor_thread, locks. A
-/// client may have set its clock (`SET timestamp`), so a future time counts as old; at worst this
-/// aborts a commit.
+/// Selects old prepared branches, oldest first: xid, anchor, participants, anchor_thread, locks, and
+/// whether the age is doubtful. A client may have set its clock (`SET timestamp`), so a future time
+/// counts as old, and neither that nor a distant past proves that the commit has stopped.
 pub fn scan() -> String {
     format!(
-        "SELECT xid, anchor, participants, anchor_thread, locks FROM _shardline.branch \
+        "SELECT xid, anchor, participants, anchor_thread, locks, prepared_at NOT BETWEEN \
+         UTC_TIMESTAMP(6) - INTERVAL 10 SECOND AND UTC_TIMESTAMP(6) FROM _shardline.branch \
          WHERE state = {PREPARED} AND (prepared_at < UTC_TIMESTAMP(6) - INTERVAL 2 SECOND \
          OR prepared_at > UTC_TIMESTAMP(6) + INTERVAL 2 SECOND) \
          ORDER BY prepared_at LIMIT {SCAN_ROWS_MAX}"
