@@ -391,3 +391,42 @@ async fn last_insert_id_with_an_argument_is_in_the_response() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upsert_finds_the_current_row_of_a_system_versioned_table() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "2", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let script = [
+        "CREATE DATABASE d",
+        "USE d",
+        "CREATE TABLE t (id INT PRIMARY KEY, balance INT) WITH SYSTEM VERSIONING SHARD BY HASH (id)",
+        "INSERT INTO t VALUES (1, 100)",
+        "INSERT INTO t VALUES (2, 200)",
+        "INSERT INTO t VALUES (1, 5) ON DUPLICATE KEY UPDATE id = id, balance = balance + VALUES(balance)",
+        "INSERT IGNORE INTO t SELECT 3 - id, 7 FROM t",
+    ];
+    sql::run(&mut client, &script).await?;
+    let rows = sql::rows(&mut client, "SELECT * FROM t ORDER BY id").await?;
+    assert_eq!(rows, [["1", "105"], ["2", "200"]]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recovery_aborts_no_commit_of_a_client_that_sets_its_clock() -> Result<()> {
+    let cluster = UpCluster::start(&["--shards", "3", "--compute", "0"], None).await?;
+    let mut client = cluster.connect().await?;
+    let schema = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY, n INT) BROADCAST",
+        "INSERT INTO d.t VALUES (1, 0)",
+    ];
+    sql::run(&mut client, &schema).await?;
+    for clock in ["SET timestamp = 1700000000", "SET timestamp = 2100000000"] {
+        sql::run(&mut client, &[clock]).await?;
+        for _ in 0..300 {
+            sql::run(&mut client, &["BEGIN", "UPDATE d.t SET n = n + 1", "COMMIT"]).await?;
+        }
+    }
+    assert_eq!(sql::rows(&mut client, "SELECT n FROM d.t").await?, [["600"]]);
+    Ok(())
+}

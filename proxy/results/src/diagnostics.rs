@@ -109,9 +109,14 @@ impl Diagnostics {
 
     /// The first warning that is an error in strict mode: its number, SQLSTATE and text.
     pub fn strict_violation(&self) -> Option<(u16, [u8; 5], Vec<u8>)> {
-        // A cut GROUP_CONCAT, a value out of range or incorrect, and a division by zero.
-        let codes = [1260, 1264, 1292, 1411, 1365];
-        let first = self.own().find(|it| it.level == Level::Warning && codes.contains(&it.code))?;
+        let is_violation = |code: u16| {
+            let is_too_long = matches!(code, 1256 | 1260 | 1301);
+            let is_out_of_range = matches!(code, 1264 | 1365 | 1441 | 1916);
+            let is_incorrect = matches!(code, 1292 | 1411 | 1958 | 1977);
+            let is_invalid_json = matches!(code, 4035..=4051);
+            is_too_long || is_out_of_range || is_incorrect || is_invalid_json
+        };
+        let first = self.own().find(|it| it.level == Level::Warning && is_violation(it.code))?;
         Some((first.code, *state_of(first.code), first.message.to_vec()))
     }
 
@@ -301,12 +306,13 @@ fn state_of(code: u16) -> &'static [u8; 5] {
         1048 | 1062 | 1451 | 1452 => b"23000",
         1050 => b"42S01",
         1051 | 1146 => b"42S02",
-        1264 | 1690 => b"22003",
+        1264 | 1690 | 1916 => b"22003",
         1265 | 1642 => b"01000",
         1292 | 1366 => b"22007",
         1305 => b"42000",
         1329 => b"02000",
         1365 => b"22012",
+        1441 => b"22008",
         1758 => b"35000",
         _ => b"HY000",
     }

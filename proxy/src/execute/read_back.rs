@@ -75,7 +75,7 @@ impl Executor {
         sql: &[u8],
     ) -> Result<(), BackendError> {
         let mode = self.mode();
-        // With no rows, LAST_INSERT_ID(expr) was not called. DO reports it in its OK packet.
+        // With no rows, LAST_INSERT_ID(expr) was not called.
         let has_rows = self.values().found_rows > 0;
         if has_word(sql, mode, COUNTS_FOUND_ROWS, false) {
             self.read_found_rows(connection).await?;

@@ -498,7 +498,15 @@ pub(crate) fn listed_columns(head: &InsertHead, table: &Table) -> Result<Vec<usi
             )
         })
     };
-    names.iter().map(find).collect()
+    let columns = names.iter().map(find).collect::<Result<Vec<_>, _>>()?;
+    match (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
+        None => Ok(columns),
+        Some(at) => Err(Refusal::new(
+            shardline_model::er::FIELD_SPECIFIED_TWICE,
+            format!("Column '{}' specified twice", names[at]),
+            "list each column once",
+        )),
+    }
 }
 
 /// Refuses an INSERT that could make the copies of a broadcast table differ.

@@ -137,7 +137,9 @@ pub(crate) fn all(
     let needs_variable = match is_query {
         true => {
             let starts = Vec::from_iter(functions::insert_ids(pieces));
-            !starts.is_empty() && (is_asked || !are_whole_items(pieces, &starts))
+            // DO has no row that would show whether the call was evaluated.
+            let is_hidden = || pieces.is_word(0, "DO") || !are_whole_items(pieces, &starts);
+            !starts.is_empty() && (is_asked || is_hidden())
         }
         false => functions::keeps_insert_id(pieces) || hides_insert_id(pieces, catalog, database),
     };

@@ -109,6 +109,7 @@ impl SqlTemplate {
         let filled = |part: &&Part| !matches!(part, Part::Sql(sql) if sql.trim_ascii().is_empty());
         let mut parts = self.parts.iter().filter(filled);
         match (parts.next(), parts.next()) {
+            (Some(Part::Value(_, ValueForm::UnixTime)), _) => None,
             (Some(Part::Value(variable, _)), None) => Some(*variable),
             _ => None,
         }

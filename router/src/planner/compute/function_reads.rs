@@ -14,7 +14,8 @@ use crate::{
     parse::{self, Pieces},
     plan::{CallArgument, Compute, Fetch, KeyLiteral, ReferenceScan, SemiJoinFilter, TableName},
     procedure::{
-        Charset, NativeValues, Outline, Part, ProgramSql, Target, VariableType, read::read_function,
+        Charset, NativeValues, Outline, Part, ProgramSql, Target, ValueForm, VariableType,
+        read::read_function,
     },
     table_refs,
 };
@@ -89,8 +90,9 @@ fn reads_of(
         for part in &template.parts {
             match part {
                 Part::Sql(text) => sql.extend_from_slice(text),
-                Part::Value(variable, _) => {
-                    sql.extend_from_slice(b" ? ");
+                Part::Value(variable, form) => {
+                    let is_call = *form == ValueForm::UnixTime;
+                    sql.extend(if is_call { " UNIX_TIMESTAMP(?) " } else { " ? " }.bytes());
                     variables.push(*variable);
                 }
             }

@@ -369,3 +369,21 @@ INSERT INTO guarded VALUES (2, 13, 999 + 1);
 UPDATE guarded SET n = 13, small = small + 1000;
 #! error 1644
 UPDATE guarded SET n = 13, small = NULL;
+
+-- UNIX_TIMESTAMP() of a variable is not the variable.
+CREATE TABLE stamped (id INT PRIMARY KEY, at DATETIME, epoch BIGINT, doc TEXT) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER stamp_added BEFORE INSERT ON stamped FOR EACH ROW SET @stamped = NEW.id, NEW.epoch = UNIX_TIMESTAMP(NEW.at);
+INSERT INTO stamped VALUES (1, '2024-01-31 10:00:00', NULL, '{bad');
+DO LAST_INSERT_ID(21);
+INSERT INTO stamped VALUES (LAST_INSERT_ID(), '2024-02-01', NULL, '{}');
+#! error 1110
+INSERT INTO booking (id, slot, slot) VALUES (50, 1, 2);
+
+-- In strict mode, a function that cannot use its argument stores no NULL.
+CREATE TRIGGER stamp_changed BEFORE UPDATE ON stamped FOR EACH ROW SET @stamped = NEW.id, NEW.doc = JSON_SET(NEW.doc, '$.a', 1);
+#! mariadb
+#! error 4038
+UPDATE stamped SET epoch = 0;
+#! error 1441
+INSERT INTO booking (id, due) SELECT id + 50, DATE'9999-12-31' + INTERVAL id DAY FROM stamped;
+SELECT * FROM stamped ORDER BY id;
