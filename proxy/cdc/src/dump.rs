@@ -146,6 +146,7 @@ impl Dump {
         let store = &mut self.store.insert((shard, store)).1;
         let Some((place, offset)) = self.next else {
             let found = locate(store, &self.identity, &self.request.start).await?;
+            store.mark_reading(found.segment.0).await?;
             // A file that is being purged has lost its own.
             let header =
                 store.segment_at((found.segment.0, FIRST_OFFSET)).await?.ok_or_else(purged)?;
@@ -154,6 +155,7 @@ impl Dump {
             self.transactions = found.transactions;
             return Ok(Some(self.introduction((found.segment.0, found.offset), &format)));
         };
+        store.mark_reading(place.0).await?;
         // The format description of a file comes first.
         if offset > FIRST_OFFSET && self.request.until.is_some_and(|it| it <= self.transactions) {
             self.is_stopped = true;

@@ -13,7 +13,7 @@ pub enum PurgeBound {
 }
 
 impl ClusterBinlog {
-    /// Deletes the oldest files. Returns false if the bound names no file.
+    /// Deletes the oldest files, up to the first that a connected reader needs. Returns false if the bound names no file.
     ///
     /// # Errors
     /// The store is unavailable, or an import needs the files.
@@ -45,6 +45,9 @@ impl ClusterBinlog {
         };
         let mut store = Store::open(self, settings.id, settings.shard).await?;
         for file in &closed[..count] {
+            if store.has_reader(file.number).await? {
+                break;
+            }
             while !store.purge(file.number).await? {}
         }
         Ok(true)

@@ -87,6 +87,8 @@ pub struct Head {
 pub struct Store {
     primary: Primary,
     stream: u64,
+    /// The file that this connection is marked as reading.
+    reading: Option<u32>,
 }
 
 impl Store {
@@ -96,7 +98,7 @@ impl Store {
         stream: u64,
         shard: ShardId,
     ) -> Result<Self, CdcError> {
-        Ok(Self { primary: binlog.connect(shard).await?, stream })
+        Ok(Self { primary: binlog.connect(shard).await?, stream, reading: None })
     }
 
     async fn create_tables(&mut self) -> Result<(), CdcError> {
@@ -271,6 +273,26 @@ impl Store {
         self.primary.run(&(sql + last)).await.map(drop)
     }
 
+    /// Tells all proxies which file a reader is in, for as long as this connection lasts.
+    pub async fn mark_reading(&mut self, file: u32) -> Result<(), CdcError> {
+        if self.reading != Some(file) {
+            let [new, old] =
+                [file, self.reading.unwrap_or(0)].map(|it| reader_lock(it, "CONNECTION_ID()"));
+            self.primary.run(&format!("DO GET_LOCK({new}, 0), RELEASE_LOCK({old})")).await?;
+            self.reading = Some(file);
+        }
+        Ok(())
+    }
+
+    /// Whether a reader on any proxy is in this file.
+    pub async fn has_reader(&mut self, file: u32) -> Result<bool, CdcError> {
+        let lock = reader_lock(file, "id");
+        let sql = format!(
+            "SELECT 1 FROM information_schema.processlist WHERE IS_USED_LOCK({lock}) LIMIT 1"
+        );
+        Ok(!self.primary.run(&sql).await?.rows.is_empty())
+    }
+
     /// Deletes some of the oldest rows of a closed file. Returns whether the file is gone.
     pub async fn purge(&mut self, file: u32) -> Result<bool, CdcError> {
         let stream = self.stream;
@@ -306,6 +328,11 @@ impl Store {
         );
         target.insert(&[], &self.closed_files().await?, &last).await
     }
+}
+
+/// Returns SQL for the name of the lock that a connection holds while it reads a file.
+fn reader_lock(file: u32, connection_id: &str) -> String {
+    format!("CONCAT('_shardline.binlog_reader.{file}.', {connection_id})")
 }
 
 fn encoded(checkpoint: &Checkpoint) -> Result<String, CdcError> {

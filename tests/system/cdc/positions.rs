@@ -2,6 +2,13 @@
 
 use super::start;
 use anyhow::{Result, ensure};
+use shardline_binlog::{Position, request::DumpFlags};
+use shardline_model::catalog::ServerAddress;
+use shardline_mysql::{
+    account::{Account, endpoint},
+    connection::Connection,
+    stream::BinlogStream,
+};
 use shardline_tests::{
     replica::{Replica, position},
     sql,
@@ -101,4 +108,45 @@ async fn events_are_listed_until_their_file_is_purged() -> Result<()> {
         );
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn purge_keeps_the_files_that_a_connected_reader_needs() -> Result<()> {
+    const ROW_BYTES: usize = 1_100_000;
+    const ROWS: usize = 30;
+    let (cluster, mut client) = start(&["--shards", "1"], &["--max-mib", "64"]).await?;
+    sql::run(&mut client, &["CREATE TABLE t (id INT PRIMARY KEY, v MEDIUMTEXT)"]).await?;
+    let (file, offset) = position(&mut client).await?;
+    for id in 0..ROWS {
+        sql::run(&mut client, &[format!("INSERT INTO t VALUES ({id}, REPEAT('x', {ROW_BYTES}))")])
+            .await?;
+    }
+    position(&mut client).await?;
+
+    // The reader stalls after one event. Its socket holds much less than the closed files.
+    let address =
+        ServerAddress { host: "127.0.0.1".into(), port: cluster.sql_port(), socket: None };
+    let account = Account { user: "root".into(), password: String::new(), roots: None };
+    let connection = Connection::open(&endpoint(&address, &account)).await?;
+    let flags = DumpFlags { non_blocking: true, ..DumpFlags::default() };
+    let mut reader =
+        BinlogStream::open(connection, flags, &Position { file, offset: offset.parse()? }).await?;
+    reader.wait().await?;
+    let purge = "PURGE BINARY LOGS BEFORE '2999-01-01'";
+    sql::run(&mut client, &[purge]).await?;
+    assert!(sql::rows(&mut client, "SHOW BINARY LOGS").await?.len() > 1);
+
+    let mut rows = 0;
+    while let Some(event) = reader.next().await? {
+        rows += event.len() / ROW_BYTES;
+    }
+    assert_eq!(rows, ROWS);
+    drop(reader);
+    wait::until("the files can be purged", HANG, || async {
+        let mut client = cluster.connect().await?;
+        sql::run(&mut client, &[purge]).await?;
+        ensure!(sql::rows(&mut client, "SHOW BINARY LOGS").await?.len() == 1);
+        Ok(())
+    })
+    .await
 }
