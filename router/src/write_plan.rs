@@ -45,6 +45,8 @@ pub struct WritePlan {
     pub changed_state: Option<ChangedState>,
     /// Whether its steps must agree on the statement's time.
     pub reads_clock: bool,
+    /// The database of its unqualified names.
+    pub database: Option<String>,
 }
 
 /// A table that a write may use.
@@ -145,6 +147,7 @@ impl WritePlan {
             changes,
             changed_state: None,
             reads_clock: false,
+            database: view.database.map(str::to_owned),
         };
         let may_store_time = |table: &Table| {
             !table.triggers().is_empty()

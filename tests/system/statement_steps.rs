@@ -430,3 +430,18 @@ async fn recovery_aborts_no_commit_of_a_client_that_sets_its_clock() -> Result<(
     assert_eq!(sql::rows(&mut client, "SELECT n FROM d.t").await?, [["600"]]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_found_rows_counts_the_rows_that_update_ignore_skips() -> Result<()> {
+    let (cluster, mut client) = with_tables(1).await?;
+    let create = "CREATE TABLE c (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES a (id)) SHARD BY HASH (id)";
+    sql::run(&mut client, &[create, "INSERT INTO c VALUES (1, 1), (2, 1), (3, 2)"]).await?;
+    let options = mysql_async::OptsBuilder::from_opts(client.opts().clone());
+    let mut counting = sql::connect(options.client_found_rows(true)).await?;
+    for (client, expected) in [(&mut client, 0), (&mut counting, 3)] {
+        client.query_drop("UPDATE IGNORE d.c SET a = -1").await?;
+        assert_eq!(client.affected_rows(), expected);
+    }
+    drop(cluster);
+    Ok(())
+}

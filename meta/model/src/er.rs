@@ -99,6 +99,7 @@ pub const OPTION_PREVENTS_STATEMENT: u16 = 1290;
 pub const DUPLICATED_VALUE_IN_TYPE: u16 = 1291;
 pub const TRUNCATED_WRONG_VALUE: u16 = 1292;
 pub const UNSUPPORTED_PS: u16 = 1295;
+pub const GET_ERRMSG: u16 = 1296;
 pub const WARN_INVALID_TIMESTAMP: u16 = 1299;
 pub const SP_ALREADY_EXISTS: u16 = 1304;
 pub const SP_DOES_NOT_EXIST: u16 = 1305;
@@ -165,6 +166,7 @@ pub const UNKNOWN_DATA_TYPE: u16 = 4161;
 pub const VERS_HIST_PART_FAILED: u16 = 4189;
 
 // MySQL. A name that MariaDB has for another number gets a prefix.
+pub const FK_DEPTH_EXCEEDED: u16 = 3008;
 pub const MYSQL_REFERENCED_TRG_DOES_NOT_EXIST: u16 = 3011;
 pub const QUERY_TIMEOUT: u16 = 3024;
 pub const RUN_HOOK_ERROR: u16 = 3100;

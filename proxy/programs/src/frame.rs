@@ -5,6 +5,7 @@ mod conversion;
 mod strings;
 mod substitution;
 
+pub(crate) use conversion::LENIENT;
 pub use conversion::{Conversion, Parameter};
 pub use strings::StringSettings;
 

@@ -11,6 +11,7 @@ mod inline;
 mod invalid_copies;
 mod queries;
 mod statement;
+mod strict_mode;
 mod subqueries;
 
 pub use context::Signature;
@@ -113,6 +114,19 @@ impl<'h, H: Host> Interpreter<'h, H> {
     }
 
     async fn run_program(&mut self, frame: &mut Frame, protocol: Protocol) -> Result<(), Failure> {
+        let handles =
+            u16::from(self.host.status().is_in_substatement && frame.procedure.handles_errors());
+        self.host.programs_mut().handling += handles;
+        let done = self.run_instructions(frame, protocol).await;
+        self.host.programs_mut().handling -= handles;
+        done
+    }
+
+    async fn run_instructions(
+        &mut self,
+        frame: &mut Frame,
+        protocol: Protocol,
+    ) -> Result<(), Failure> {
         let procedure = frame.procedure.clone();
         let mut steps = 0_u32;
         let mut zone = self.state().variable("time_zone").cloned();

@@ -26,6 +26,8 @@ pub struct RunningPrograms {
     pub(crate) discards_results: bool,
     /// How many statements and procedure calls are running inside one another.
     pub(crate) nesting: u16,
+    /// How many of the programs inside a trigger or a function, those included, have handlers for errors.
+    pub(crate) handling: u16,
     /// Rows that the running CALL has changed.
     pub(crate) affected: u64,
     /// The default collation of string variables in the innermost procedure.
@@ -51,6 +53,11 @@ impl RunningPrograms {
     /// Whether a trigger of the table is running.
     pub fn is_triggering(&self, table: &TableName) -> bool {
         self.triggering.contains(table)
+    }
+
+    /// Whether a trigger or a function is running, and may continue after an error.
+    pub fn may_handle_errors(&self) -> bool {
+        self.handling > 0
     }
 
     /// Whether nobody reads the result sets.

@@ -77,7 +77,13 @@ impl TriggerProgram {
             if !variables.contains(&variable) {
                 variables.push(variable);
             }
-            Some((3, Some(name(variable).into_bytes())))
+            // MariaDB assigns NULL for `SET NEW.column = DEFAULT`, whatever the column's default.
+            let is_reset =
+                matches!(tokens.kind(at + 3), Some(TokenKind::Equal | TokenKind::Assign))
+                    && tokens.is_keyword(at + 4, "DEFAULT")
+                    && tokens.kind(at + 5) != Some(TokenKind::LeftParen);
+            let (length, rest) = if is_reset { (5, " = NULL") } else { (3, "") };
+            Some((length, Some((name(variable) + rest).into_bytes())))
         });
         let declare = |one: &RowVariable| {
             format!("INOUT {} {}", name(*one), variable_type(&table.columns[one.column]))

@@ -108,7 +108,7 @@ impl Diagnostics {
     }
 
     /// The first warning that is an error in strict mode: its number, SQLSTATE and text.
-    pub fn strict_violation(&self) -> Option<(u16, [u8; 5], Vec<u8>)> {
+    pub fn strict_violation(&self, is_mariadb: bool) -> Option<(u16, [u8; 5], Vec<u8>)> {
         let is_violation = |code: u16| {
             let is_too_long = matches!(code, 1256 | 1260 | 1301);
             let is_out_of_range = matches!(code, 1264 | 1365 | 1441 | 1916);
@@ -116,7 +116,16 @@ impl Diagnostics {
             let is_invalid_json = matches!(code, 4035..=4051);
             is_too_long || is_out_of_range || is_incorrect || is_invalid_json
         };
-        let first = self.own().find(|it| it.level == Level::Warning && is_violation(it.code))?;
+        // MariaDB lets a CAST cut a string, but not a number or a date.
+        let is_cut_string = |message: &[u8]| {
+            let cast = ["CHAR(", "BINARY("].map(|it| format!("Truncated incorrect {it}"));
+            let value = message.splitn(2, |it| *it == b'\'').nth(1).unwrap_or_default();
+            cast.iter().any(|it| message.starts_with(it.as_bytes()))
+                && value.iter().any(|it| !b"0123456789+-.:e '".contains(it))
+        };
+        let mut violations =
+            self.own().filter(|it| it.level == Level::Warning && is_violation(it.code));
+        let first = violations.find(|it| !(is_mariadb && is_cut_string(&it.message)))?;
         Some((first.code, *state_of(first.code), first.message.to_vec()))
     }
 

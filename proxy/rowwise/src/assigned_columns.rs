@@ -3,7 +3,7 @@
 
 use crate::{
     Host, Run, Value,
-    insert::NewRow,
+    new_row::NewRow,
     sql::{Expression, columns_read, with_columns, with_default_calls},
 };
 use shardline_error::SqlError;
@@ -123,7 +123,11 @@ impl<H: Host> Run<'_, H> {
                 let value = self.evaluate(&[sql], "").await?.remove(0);
                 *given = value.assigned_to(&table.columns[at]).into();
             }
-            current[at] = Some(given.clone());
+            let is_pending_id =
+                table.auto_increment == Some(at) && given.value == Some(Value::Null);
+            if !is_pending_id {
+                current[at] = Some(given.clone());
+            }
         }
         Ok(())
     }

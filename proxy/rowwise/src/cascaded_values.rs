@@ -24,14 +24,14 @@ impl<H: Host> Run<'_, H> {
         }
 
         let reproduced = format!("({condition}) AND NOT {differs}");
-        let own = self.host.replace_time_zone(None);
-        self.host.replace_time_zone(own.clone());
+        let own = self.host.replace_variable("time_zone", None);
+        self.host.replace_variable("time_zone", own.clone());
         let offsets =
             UtcOffset::all().into_iter().map(|it| Some(Value::Text(it.to_string()).sql()));
         for zone in [own.clone(), None].into_iter().chain(offsets).filter(|_| !has_times) {
-            self.host.replace_time_zone(zone);
+            self.host.replace_variable("time_zone", zone);
             let updated = self.update_each(child, &reproduced, assignments).await;
-            self.host.replace_time_zone(own.clone());
+            self.host.replace_variable("time_zone", own.clone());
             if updated? && !self.has_row(child, condition).await? {
                 return Ok(true);
             }

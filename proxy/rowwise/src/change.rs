@@ -3,22 +3,20 @@
 use crate::{
     Host, Outcome, Run, TypedValue, Value,
     batch::{Batch, Write},
-    clauses::Clauses,
     row::{Reference, Row, TableInfo},
+    scan::Scan,
     sql::Expression,
     streaming::RowFilter,
 };
 use shardline_error::SqlError;
 use shardline_model::{
     details::{ReferentialAction, RowEvent},
-    id::TableId,
     sql::quote_identifier,
 };
 use shardline_programs::interpreter::InvalidCopies;
 use shardline_router::{
-    lexer::SqlMode,
     side_effects,
-    write_plan::{batching::counts_rows, effects::is_checked_in_order},
+    write_plan::{batching::counts_rows, effects::is_checked_in_order, positions},
     write_statement::{Change, Sql, Target},
 };
 use std::{borrow::Cow, collections::BTreeSet};
@@ -131,32 +129,6 @@ fn check_joined_rows(count: usize) -> Result<(), SqlError> {
     Err(SqlError::not_supported(what, "change one table at a time, or narrow the WHERE clause"))
 }
 
-/// How a DELETE without a sort or a join finds its rows. A referential action of an earlier row may take a
-/// later one out of it.
-#[derive(Clone)]
-pub(crate) struct Scan {
-    table: TableId,
-    alias: Option<String>,
-    condition: Sql,
-}
-
-impl Scan {
-    fn of(change: &Change, mode: SqlMode) -> Option<Self> {
-        let [target] = &change.targets[..] else { return None };
-        let sql =
-            [b"SELECT 1 FROM ", &change.selection[..], b" ", &change.order_and_limit].concat();
-        let query = Clauses::of(&sql, mode).filter(|it| {
-            target.assignments.is_empty()
-                && !it.is_join()
-                && !it.reads(&target.table, false)
-                && it.follows_key_order(Some(&target.table))
-        })?;
-        let filter = Some(query.clause("WHERE")).filter(|it| !it.is_empty())?;
-        let condition = [query.text(filter.start + 1..filter.end), b"\n"].concat();
-        Some(Self { table: target.table.id, alias: target.alias.clone(), condition })
-    }
-}
-
 /// A row that is to be updated or deleted.
 #[derive(Clone)]
 struct LockedRow<'a> {
@@ -216,7 +188,7 @@ impl<H: Host> Run<'_, H> {
             return Err(SqlError::refused(&side_effects::refusal()).into());
         }
         self.check_replayable(change).await?;
-        if let Some((change, mut filter)) = streamed {
+        if let Some((change, mut filter)) = streamed.or_else(|| self.widened_delete(change)) {
             return self.change_limited(&change, &mut filter).await;
         }
         if let Some(outcome) = self.update_at_once(change, sql).await? {
@@ -425,6 +397,9 @@ impl<H: Host> Run<'_, H> {
         let is_simple = !target.assignments.is_empty()
             && !self.ignores
             && !self.settings.calls_functions
+            && !self.settings.keeps_earlier_rows
+            && (info.parents.is_empty()
+                || !positions(&info.table, info.table.primary_key()).iter().any(is_assigned))
             && !is_checked_in_order(change, self.catalog)
             && info.has_primary_key()
             && info.table.triggers().is_empty()

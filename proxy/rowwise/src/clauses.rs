@@ -5,12 +5,27 @@ use shardline_programs::tokens::{AGGREGATES, parenthesized, substitute};
 use shardline_router::{
     lexer::{Lexer, SqlMode, TokenKind, Tokens},
     naming::select_items,
+    write_plan::batching::counts_rows,
     write_statement::Sql,
 };
 use std::{iter::successors, ops::Range, sync::Arc};
 
 /// The keywords that may follow the table references, in their order.
 const CLAUSES: [&str; 5] = ["WHERE", "ORDER", "LIMIT", "FOR", "LOCK"];
+
+/// The keywords with which a query's rows are computed before the first is inserted.
+const BUFFERING: [&str; 10] = [
+    "UNION",
+    "EXCEPT",
+    "INTERSECT",
+    "DISTINCT",
+    "DISTINCTROW",
+    "SQL_BUFFER_RESULT",
+    "GROUP",
+    "HAVING",
+    "OVER",
+    "FETCH",
+];
 
 /// A tokenized query. Ranges are token indexes.
 pub(crate) struct Clauses<'q> {
@@ -68,6 +83,32 @@ impl<'q> Clauses<'q> {
     pub(crate) fn tables(&self) -> Range<usize> {
         let end = self.clause("WHERE").start;
         self.find(&["FROM"]).map_or(end, |from| from + 1)..end
+    }
+
+    /// Returns the condition of the WHERE clause.
+    pub(crate) fn condition(&self) -> Option<Sql> {
+        let filter = Some(self.clause("WHERE")).filter(|it| !it.is_empty())?;
+        Some([self.text(filter.start + 1..filter.end), b"\n"].concat())
+    }
+
+    pub(crate) fn is_aggregate(&self, at: usize) -> bool {
+        AGGREGATES.split_whitespace().any(|it| self.tokens.is_keyword(at, it))
+            && self.is(at + 1, TokenKind::LeftParen)
+    }
+
+    /// Whether a keyword shows that all rows are computed before the first is returned.
+    pub(crate) fn is_buffered(&self) -> bool {
+        self.find(&BUFFERING).is_some()
+    }
+
+    /// Whether each result row comes from one row of one table, whatever the other rows are.
+    pub(crate) fn is_plain_scan(&self) -> bool {
+        self.tokens.is_keyword(0, "SELECT")
+            && !self.is_join()
+            && !self.is_buffered()
+            && !counts_rows(self.tokens.sql, self.tokens.mode)
+            && !(0..self.tokens.len())
+                .any(|at| self.is_aggregate(at) || self.tokens.is_keyword(at, "OVER"))
     }
 
     pub(crate) fn is_join(&self) -> bool {
@@ -178,12 +219,8 @@ impl<'q> Clauses<'q> {
         let (having, select) = (self.find(&["HAVING"])?, self.find(&["SELECT"])?);
         let (tokens, filter, end) =
             (&self.tokens, self.clause("WHERE"), self.clause("ORDER").start);
-        let aggregates = |at: usize| {
-            AGGREGATES.split_whitespace().any(|it| tokens.is_keyword(at, it))
-                && self.is(at + 1, TokenKind::LeftParen)
-        };
         if self.find(&["GROUP"]).is_some()
-            || (select..filter.start.min(having)).chain(having..end).any(aggregates)
+            || (select..filter.start.min(having)).chain(having..end).any(|at| self.is_aggregate(at))
         {
             return None;
         }

@@ -117,8 +117,13 @@ impl<H: Host> Run<'_, H> {
         rows: &[&Row],
         old: &[Row],
     ) -> Result<(), H::Failure> {
+        // A new primary key rewrites the row's entry in every index, for which InnoDB checks each parent again.
+        let primary_key = positions(&info.table, info.table.primary_key());
+        let is_rewritten =
+            self.updating.len() == 1 && !changed_keys(rows, old, &primary_key).is_empty();
         for parent in &info.parents {
-            let mut keys = changed_keys(rows, old, &parent.columns);
+            let mut keys =
+                changed_keys(rows, if is_rewritten { &[] } else { old }, &parent.columns);
             if old.is_empty() && rows.len() > 1 && parent.key.references(&info.table) {
                 // The batch's own rows are locked already.
                 let own = BTreeSet::from_iter(keys_of(
@@ -367,7 +372,7 @@ impl<H: Host> Run<'_, H> {
                 // An unchanged part of the key stays as the child has it.
                 let assigned = columns.into_iter().zip(values).zip(&keys[0]);
                 let assigned = assigned.filter(|((_, new), old)| new != *old).map(|it| it.0);
-                Box::pin(self.update_children(&child, &condition, assigned.collect())).await
+                Box::pin(self.update_without_checks(&child, &condition, assigned.collect())).await
             }
         };
         self.updating.pop();
@@ -389,7 +394,7 @@ impl<H: Host> Run<'_, H> {
         let text =
             format!("Foreign key cascade delete/update exceeds max depth of {DEPTH_MAX} ({key})");
         SqlError::of_program(
-            if self.settings.mode.is_mariadb() { 1296 } else { 3008 },
+            if self.settings.mode.is_mariadb() { er::GET_ERRMSG } else { er::FK_DEPTH_EXCEEDED },
             b"HY000",
             &text,
         )
@@ -416,6 +421,29 @@ impl<H: Host> Run<'_, H> {
             }
         }
         Ok(())
+    }
+
+    /// A referential action ignores CHECK constraints. Only MariaDB allows one on such a column.
+    async fn update_without_checks(
+        &mut self,
+        child: &TableInfo,
+        condition: &str,
+        assigned: Vec<(usize, Value)>,
+    ) -> Result<(), H::Failure> {
+        const CHECKS: &str = "check_constraint_checks";
+        let done = self.update_children(child, condition, assigned.clone()).await;
+        if !done
+            .as_ref()
+            .err()
+            .and_then(H::error_of)
+            .is_some_and(|it| it.number == er::CONSTRAINT_FAILED)
+        {
+            return done;
+        }
+        let own = self.host.replace_variable(CHECKS, Some("0".to_owned()));
+        let done = self.update_children(child, condition, assigned).await;
+        self.host.replace_variable(CHECKS, own);
+        done
     }
 
     async fn update_children(

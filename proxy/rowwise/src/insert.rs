@@ -7,23 +7,16 @@ use crate::{
     batch::{Batch, Write},
     clauses::Clauses,
     constraints::{is_about_row, is_failed_check, is_violation},
+    new_row::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo},
     sql::{Expression, columns_read},
     upsert::new_values_read,
 };
 use shardline_error::SqlError;
-use shardline_model::{
-    catalog::{Column, TableKind},
-    details::RowEvent,
-    er,
-    sql::quote_identifier,
-};
+use shardline_model::{catalog::TableKind, details::RowEvent, er, sql::quote_identifier};
 use shardline_router::write_plan::positions;
-use shardline_router::write_statement::{Insert, Sql};
+use shardline_router::write_statement::Insert;
 use std::sync::Arc;
-
-/// The expression for each column of a new row; `None` for its default.
-pub(crate) type NewRow = Vec<Option<Expression>>;
 
 impl Outcome {
     /// Adds the response to further rows of an INSERT. `is_generated` says that it generated an id.
@@ -94,6 +87,7 @@ impl<H: Host> Run<'_, H> {
         is_serial: bool,
         total: &mut Outcome,
     ) -> Result<(), H::Failure> {
+        let is_serial = is_serial || self.settings.keeps_earlier_rows;
         for row in rows.iter_mut().filter(|_| !is_serial) {
             self.evaluate_in_order(insert, row).await?;
         }
@@ -198,7 +192,13 @@ impl<H: Host> Run<'_, H> {
         let mut known = self.known(info, row);
         let id = info.checked_id.filter(|_| !self.generates_id(info, row));
         for at in info.parents.iter().flat_map(|it| it.columns.iter().copied()).chain(id) {
-            known[at] = Some(known[at].as_ref()?.stored_in(&info.table.columns[at])?);
+            let column = &info.table.columns[at];
+            known[at] = Some(
+                known[at]
+                    .as_ref()?
+                    .stored_in(column)
+                    .filter(|it| !it.may_exceed_charset(column))?,
+            );
         }
         Some(known)
     }
@@ -549,43 +549,4 @@ impl<H: Host> Run<'_, H> {
         self.check_new(info, &[&checked], &[]).await?;
         Ok((outcome, Some(new)))
     }
-}
-
-/// Assigns each row's values to the statement's columns.
-pub(crate) fn new_rows<V: ExactSizeIterator>(
-    insert: &Insert,
-    rows: impl Iterator<Item = V>,
-    assign: impl Fn(V::Item, &Column) -> Expression,
-) -> Result<Vec<NewRow>, SqlError> {
-    let place = |(number, values): (usize, V)| {
-        if ![0, insert.columns.len()].contains(&values.len()) {
-            let text = format!("Column count doesn't match value count at row {}", number + 1);
-            return Err(SqlError::of_program(1136, b"21S01", &text));
-        }
-        let mut row = vec![None; insert.table.columns.len()];
-        for (at, value) in insert.columns.iter().zip(values) {
-            row[*at] =
-                Some(assign(value, &insert.table.columns[*at])).filter(|value| !value.is_default());
-        }
-        Ok(row)
-    };
-    rows.enumerate().map(place).collect()
-}
-
-pub(crate) fn insert_sql(info: &TableInfo, replaces: bool, ignores: bool, rows: &[NewRow]) -> Sql {
-    let columns =
-        (0..info.table.columns.len()).filter(|at| rows.iter().any(|row| row[*at].is_some()));
-    let columns: Vec<usize> = columns.collect();
-    let values = rows.iter().map(|row| {
-        let each = columns.iter().map(|at| row[*at].as_ref().map_or(&b"DEFAULT"[..], |it| &it.sql));
-        [b"(", &each.collect::<Vec<_>>().join(&b',')[..], b")"].concat()
-    });
-    let verb = match (replaces, ignores) {
-        (true, _) => "REPLACE",
-        (false, true) => "INSERT IGNORE",
-        (false, false) => "INSERT",
-    };
-    let names: Vec<String> = columns.iter().map(|at| info.quoted(*at)).collect();
-    let head = format!("{verb} INTO {} ({}) VALUES ", info.name, names.join(","));
-    [head.as_bytes(), &values.collect::<Vec<_>>().join(&b',')].concat()
 }

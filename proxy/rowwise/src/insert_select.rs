@@ -1,7 +1,7 @@
 //! INSERT .. SELECT: reads the source in pages, and inserts its rows.
 
 use crate::{
-    BATCH_ROWS, Host, Outcome, Run, clauses::Clauses, insert::new_rows, row::TableInfo,
+    BATCH_ROWS, Host, Outcome, Run, clauses::Clauses, new_row::new_rows, row::TableInfo,
     source_columns::SourceColumns, sql::Expression, streaming::StreamedQuery,
 };
 use shardline_router::{shared_locks::with_shared_locks, write_statement::Insert};
@@ -13,6 +13,24 @@ impl<H: Host> Run<'_, H> {
         info: &TableInfo,
         query: &[u8],
     ) -> Result<Outcome, H::Failure> {
+        let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
+        if !Box::pin(self.insert_scanned(insert, info, query, &mut total)).await? {
+            self.insert_from(insert, info, query, &mut total).await?;
+        }
+        if total.counts == Some((0, 0)) {
+            self.return_row(info, None).await?;
+        }
+        Ok(total)
+    }
+
+    /// Inserts the rows of a query, and adds the response to `total`.
+    pub(crate) async fn insert_from(
+        &mut self,
+        insert: &Insert,
+        info: &TableInfo,
+        query: &[u8],
+        total: &mut Outcome,
+    ) -> Result<(), H::Failure> {
         let mode = self.settings.mode;
         let query = Clauses::of(query, mode).map_or(query, |it| it.tokens.sql);
         let query = self.unrounded_query(insert, query).await;
@@ -30,7 +48,6 @@ impl<H: Host> Run<'_, H> {
         let has_inputs = source.has_references();
 
         let mut pages = self.open_rows(&with_shared_locks(&query, mode, None), true).await?;
-        let mut total = Outcome { counts: Some((0, 0)), ..Outcome::default() };
         let mut page = self.host.next_rows(&mut pages).await?;
         while !page.is_empty() && !filter.is_done() {
             for rows in page.chunks_mut(if is_serial || has_inputs { 1 } else { BATCH_ROWS }) {
@@ -51,13 +68,10 @@ impl<H: Host> Run<'_, H> {
                     rows[0][*at] = Some(Expression { sql, value: None });
                 }
                 let insert = bound.as_ref().unwrap_or(insert);
-                self.insert_rows(insert, info, &mut rows, is_serial, &mut total).await?;
+                self.insert_rows(insert, info, &mut rows, is_serial, total).await?;
             }
             page = self.host.next_rows(&mut pages).await?;
         }
-        if total.counts == Some((0, 0)) {
-            self.return_row(info, None).await?;
-        }
-        Ok(total)
+        Ok(())
     }
 }

@@ -19,9 +19,11 @@ pub mod handler;
 mod insert;
 mod insert_select;
 mod local_parents;
+mod new_row;
 pub mod old_values;
 mod quotients;
 mod row;
+mod scan;
 mod source_columns;
 mod sql;
 mod streaming;
@@ -38,6 +40,7 @@ use shardline_error::SqlError;
 use shardline_model::{
     catalog::{Catalog, Column, Table},
     details::{RowEvent, Trigger},
+    er,
     id::TableId,
 };
 use shardline_programs::{
@@ -164,8 +167,8 @@ pub trait Host {
         at: usize,
     ) -> Result<ExactColumn, Self::Failure>;
 
-    /// Sets `time_zone` to a literal, or to its default. Returns the previous setting.
-    fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String>;
+    /// Sets a system variable to a literal, or to its default. Returns the previous setting.
+    fn replace_variable(&mut self, name: &'static str, value: Option<String>) -> Option<String>;
 
     /// Switches to the `time_zone` that a trigger has set, if any, before the statement ends.
     fn adopt_time_zone(&mut self);
@@ -197,6 +200,8 @@ pub struct Settings {
     pub checks_ids: bool,
     /// Whether expressions have side effects, so that each must be evaluated once, outside a write.
     pub calls_functions: bool,
+    /// Whether the rows before a failed one stay. The host then rolls back only to its first open savepoint.
+    pub keeps_earlier_rows: bool,
 }
 
 /// The response to a write.
@@ -279,7 +284,7 @@ struct Run<'r, H> {
     /// How many locked rows a referential action deleted, or took out of the selection, before their turn.
     vanished: u64,
     /// The table and condition of a DELETE that tests each row in its turn.
-    scan: Option<change::Scan>,
+    scan: Option<scan::Scan>,
 }
 
 impl<'r, H: Host> Run<'r, H> {
@@ -379,6 +384,7 @@ impl<'r, H: Host> Run<'r, H> {
         let error = done.as_ref().err().and_then(H::error_of);
         let is_ignored = |error: &&SqlError| {
             (self.ignores && constraints::is_violation(error))
+                || (self.ignores && error.number == er::GET_ERRMSG)
                 || (self.skips_failed_checks && constraints::is_failed_check(error))
         };
         let Some(error) = error.filter(is_ignored) else {

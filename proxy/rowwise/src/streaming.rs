@@ -7,7 +7,7 @@ use crate::{
     Host, Run, change::restarted_function, clauses::Clauses, source_columns::SourceColumns,
 };
 use shardline_model::sql::quote_identifier;
-use shardline_programs::tokens::{AGGREGATES, parenthesized, substitute};
+use shardline_programs::tokens::{parenthesized, substitute};
 use shardline_router::{
     lexer::{Lexer, TokenKind},
     naming::select_items,
@@ -15,20 +15,6 @@ use shardline_router::{
     write_statement::{Change, Insert, Sql},
 };
 use std::ops::Range;
-
-/// The keywords with which a query's rows are computed before the first is inserted.
-const BUFFERING: [&str; 10] = [
-    "UNION",
-    "EXCEPT",
-    "INTERSECT",
-    "DISTINCT",
-    "DISTINCTROW",
-    "SQL_BUFFER_RESULT",
-    "GROUP",
-    "HAVING",
-    "OVER",
-    "FETCH",
-];
 
 /// The part of a WHERE clause that each row evaluates in its turn, and the LIMIT that follows it.
 #[derive(Default)]
@@ -40,6 +26,10 @@ pub(crate) struct RowFilter {
 }
 
 impl RowFilter {
+    pub(crate) fn new(condition: Sql, (offset, count): (u64, u64)) -> Self {
+        Self { condition: Some(condition), offset, remaining: Some(count) }
+    }
+
     pub(crate) fn is_done(&self) -> bool {
         self.remaining == Some(0)
     }
@@ -77,14 +67,13 @@ impl<H: Host> Run<'_, H> {
         let has_counter = counts_rows(query, mode);
         let filtered = Clauses::of(query, mode).and_then(|it| it.having_as_where());
         let query = Clauses::of(filtered.as_deref().unwrap_or(query), mode);
-        let query =
-            query.filter(|it| it.find(&BUFFERING).is_none() && !it.reads(&insert.table, true));
+        let query = query.filter(|it| !it.is_buffered() && !it.reads(&insert.table, true));
         let Some((query, select)) = query.and_then(|it| it.find(&["SELECT"]).map(|at| (it, at)))
         else {
             return Ok(None);
         };
 
-        let first = query.first_table(state.database(), self.catalog);
+        let first = query.first_table(self.plan.database.as_deref(), self.catalog);
         let (condition, mut filter) = match query.follows_key_order(first.map(|it| &**it.0)) {
             true => self.defer_conjuncts(state, &query, source).await?,
             false => (query.text(query.clause("WHERE")).to_vec(), RowFilter::default()),
@@ -169,13 +158,11 @@ impl<H: Host> Run<'_, H> {
                 query.is(at, TokenKind::UserVariable)
                     || state.function(tokens, at, self.catalog).is_some()
             };
-            let is_aggregate = |at: usize| {
-                AGGREGATES.split_whitespace().any(|it| tokens.is_keyword(at, it))
-                    && query.is(at + 1, TokenKind::LeftParen)
-            };
             let subquery = range.clone().find(|at| tokens.is_keyword(*at, "SELECT"));
             let is_window = range.clone().any(|at| tokens.is_keyword(at, "OVER"));
-            if is_window || (range.start..subquery.unwrap_or(range.end)).any(is_aggregate) {
+            if is_window
+                || (range.start..subquery.unwrap_or(range.end)).any(|at| query.is_aggregate(at))
+            {
                 return None;
             }
             // An expression might fail for a row that the filter rejects.
@@ -268,14 +255,12 @@ impl<H: Host> Run<'_, H> {
             kept.extend((timing != Timing::InTurn).then(|| text.clone()));
             deferred.extend((timing != Timing::InQuery).then_some(text));
         }
-        let Some((offset, count)) = query.limit().filter(|_| !deferred.is_empty()) else {
+        let Some(limit) = query.limit().filter(|_| !deferred.is_empty()) else {
             return Ok((query.text(query.clause("WHERE")).to_vec(), RowFilter::default()));
         };
 
         let (word, and) = (if kept.is_empty() { &b""[..] } else { b"WHERE " }, &b" AND "[..]);
-        let filter =
-            RowFilter { condition: Some(deferred.join(and)), offset, remaining: Some(count) };
-        Ok(([word, &kept.join(and)].concat(), filter))
+        Ok(([word, &kept.join(and)].concat(), RowFilter::new(deferred.join(and), limit)))
     }
 
     /// A server evaluates the constant parts of a condition once: a deterministic function of constants, and

@@ -3,7 +3,7 @@
 use crate::{
     Host, Outcome, Run, Value,
     constraints::{is_about_row, is_failed_check},
-    insert::{NewRow, insert_sql, new_rows},
+    new_row::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
 };

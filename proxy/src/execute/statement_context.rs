@@ -32,6 +32,8 @@ pub(crate) struct StatementContext {
     pub(crate) filtered_text: Option<u64>,
     /// Whether evaluating its uncorrelated subqueries first has been tried.
     pub(crate) has_tried_subqueries: bool,
+    /// Whether a failure undoes only the current row of a write, as inside a trigger.
+    pub(crate) keeps_earlier_rows: bool,
 }
 
 impl StatementContext {

@@ -2,7 +2,7 @@
 
 use crate::{
     execute::{Position, statement::Statement, statement_context::StatementContext},
-    session::Session,
+    session::{Session, pipeline::handled_error},
 };
 use shardline_backend::TextResult;
 use shardline_error::{
@@ -54,7 +54,14 @@ impl Session {
     ) -> Result<(), StepError> {
         let overflow =
             if self.programs.discards_results() { Overflow::Drop } else { Overflow::Send };
-        let held = self.held(inner(sql, protocol), RESULT_BYTES_MAX, overflow).await?;
+        let before = self.programs.may_handle_errors().then(|| self.exec.state().clone());
+        let held = match (self.held(inner(sql, protocol), RESULT_BYTES_MAX, overflow).await, before)
+        {
+            (Err(StepError::Raised(raised)), Some(before)) => {
+                return Box::pin(handled_error::repeat(self, sql, before, raised.error)).await;
+            }
+            (held, _) => held?,
+        };
         if self.programs.discards_results()
             || held.overflown
             || held.packets.get(HEADER_LENGTH).is_none_or(|first| *first == OK)

@@ -7,6 +7,7 @@ pub(super) mod cutover_wait;
 mod dispatch;
 mod fast_path;
 mod first_error;
+pub(super) mod handled_error;
 mod hidden_tables;
 pub(super) mod import;
 mod index_lookup;

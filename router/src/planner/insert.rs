@@ -2,6 +2,7 @@
 //! sequence. Works on tokens alone, so a bulk INSERT needs no parse tree.
 
 pub(crate) mod bind;
+pub(crate) mod broadcast;
 pub(crate) mod conflicts;
 pub(crate) mod global_index;
 pub(crate) mod ids;
@@ -29,7 +30,7 @@ use crate::{
 };
 use global_index::InsertIndex;
 use shardline_model::{
-    catalog::{Column, Table, TableKind},
+    catalog::{Table, TableKind},
     key::{KeyType, Literal},
     lock_scope::{LockScope, RowAccess},
 };
@@ -241,7 +242,10 @@ pub(crate) fn rehearsed(
         true => WriteKind::Upsert { only_generated, ignores_ids, replaces },
         false => WriteKind::Insert { only_generated, ignores_ids },
     };
-    let changed = vec![WriteTarget { table: table.clone(), how }];
+    let assigned =
+        (0..table.columns.len()).filter(|it| reassigns(table, pieces, 0..pieces.len(), &[*it]));
+    let assigned = (!replaces).then(|| assigned.collect());
+    let changed = vec![WriteTarget { table: table.clone(), how, assigned }];
     let reason = refusal.reason.clone();
     StagedWriteForm::of(context, &statement, &facts, changed, traits, reason)
 }
@@ -377,6 +381,7 @@ fn plan_values(
             "add a column list",
         ));
     }
+    auto.iter().try_for_each(|auto| ids::check_unread(context.pieces, &table, auto, &rows))?;
     let key = table.sharding().map(|s| s.key_columns.iter().copied().map(place).collect());
     let key: Vec<ColumnSource> = key.unwrap_or_default();
     if key.iter().any(|place| table.columns[place.column].generated) {
@@ -387,7 +392,7 @@ fn plan_values(
         return Err(Refusal::not_supported("its global indexes must be updated", "drop them"));
     }
     if table.sharding().is_none() {
-        check_copy(context, &table, &columns, empty)?;
+        broadcast::check_copy(context, &table, &columns, empty)?;
     }
     check_duplicate_key(context, &table, &layout)?;
     let id_is_uncovered = table.relies_on_generated_ids();
@@ -507,44 +512,6 @@ pub(crate) fn listed_columns(head: &InsertHead, table: &Table) -> Result<Vec<usi
             "list each column once",
         )),
     }
-}
-
-/// Refuses an INSERT that could make the copies of a broadcast table differ.
-pub(crate) fn check_copy(
-    context: &Context<'_>,
-    table: &Table,
-    columns: &[usize],
-    empty: bool,
-) -> Result<(), Refusal> {
-    modify::refuse_volatile(context)?;
-    if context.catalog.shards.len() == 1 {
-        return Ok(());
-    }
-    let names_default = (0..context.pieces.len()).any(|at| context.pieces.is_word(at, "DEFAULT"));
-    for (index, column) in table.columns.iter().enumerate() {
-        let computed = column.default.as_ref().is_some_and(|text| is_computed(column, text));
-        let omitted = empty || names_default || !columns.contains(&index);
-        if computed && omitted && !column.generated && table.auto_increment != Some(index) {
-            return Err(Refusal::not_supported(
-                format!(
-                    "the default of column '{}' could differ between the copies of broadcast \
-                     table '{}'",
-                    column.name, table.name
-                ),
-                "specify a value for the column",
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// Whether a default is an expression. MariaDB prints `current_timestamp()`, MySQL
-/// `CURRENT_TIMESTAMP`.
-fn is_computed(column: &Column, default: &str) -> bool {
-    let is_time = ["timestamp", "datetime"].iter().any(|name| column.column_type.starts_with(name));
-    default.contains('(')
-        || default.starts_with(['@', '`'])
-        || (is_time && default.to_ascii_lowercase().starts_with("current_timestamp"))
 }
 
 /// Refuses an ON DUPLICATE KEY UPDATE that may change the shard key.

@@ -105,7 +105,7 @@ fn form(context: &Context<'_>, clauses: Clauses, table: &Arc<Table>) -> Result<L
         TableKind::Single { shard } => (vec![*shard], AffectedRows::Sum),
         TableKind::Broadcast => {
             let given: Vec<usize> = fields.given().collect();
-            differs = insert::check_copy(context, table, &given, false).err();
+            differs = insert::broadcast::check_copy(context, table, &given, false).err();
             (modify::all_shards(context.catalog), AffectedRows::Copies)
         }
         TableKind::Sharded(sharding) => {

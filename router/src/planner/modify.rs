@@ -265,11 +265,23 @@ fn write_targets(
         _ if ignores => WriteKind::UpdateIgnore,
         _ => WriteKind::Update,
     };
+    let splits_rows = (0..pieces.len()).any(|at| pieces.are_words(at, &["FOR", "PORTION"]));
+    let set: Option<Vec<BoundColumn>> = match statement {
+        Statement::Update(update) if !splits_rows => {
+            update.assignments.iter().map(|it| assigned(facts, &it.target)).collect()
+        }
+        _ => None,
+    };
     let mut changed: Vec<WriteTarget> = Vec::new();
     for target in targets {
         let Some(table) = &facts.instances[*target].table else { continue };
         if !changed.iter().any(|known| known.table.id == table.id) {
-            changed.push(WriteTarget { table: table.clone(), how });
+            let is_own = |it: &&BoundColumn| {
+                facts.instances[it.instance].table.as_ref().is_some_and(|it| it.id == table.id)
+            };
+            let assigned =
+                set.as_ref().map(|set| set.iter().filter(is_own).map(|it| it.column).collect());
+            changed.push(WriteTarget { table: table.clone(), how, assigned });
         }
     }
     changed

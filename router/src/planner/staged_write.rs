@@ -58,6 +58,8 @@ pub(crate) type StagedFallback = Option<Box<Result<StagedWriteForm, Refusal>>>;
 pub(crate) struct WriteTarget {
     pub(crate) table: Arc<Table>,
     pub(crate) how: WriteKind,
+    /// The columns that it may assign in existing rows; `None` if it may also remove or split rows.
+    pub(crate) assigned: Option<Vec<usize>>,
 }
 
 /// The kind of change that a statement makes to a table.
@@ -234,7 +236,10 @@ impl WriteTarget {
         let copies = StagedCopies::of(table, number, &columns);
         let changes = !self.how.only_adds();
         let is_compared = copies.key.is_some();
-        let updates = changes && self.how != WriteKind::Delete;
+        let updates = changes
+            && self.how != WriteKind::Delete
+            && self.assigned.as_ref().is_none_or(|it| !it.is_empty());
+        let keeps_keys = self.keeps_keys();
         let (gone, changed) = (copies.gone(catalog)?, copies.changed(catalog)?);
         let ids = self.ids(&copies, catalog, allows_ids);
         let mut new = copies.new_rows();
@@ -249,10 +254,11 @@ impl WriteTarget {
             key: self.key(&columns),
             ids,
             keep: is_compared.then(|| copies.copy(&copies.own, &copies.kept)),
-            gone: gone.filter(|_| changes),
+            gone: gone.filter(|_| changes && !keeps_keys),
             changed: changed.filter(|_| updates),
             new: match self.how {
                 WriteKind::Delete => None,
+                WriteKind::Update | WriteKind::UpdateIgnore if keeps_keys => None,
                 _ => Some(format!(
                     "SELECT {},{} {new}",
                     copies.owner(catalog, "a.")?,
@@ -266,6 +272,18 @@ impl WriteTarget {
                 WriteKind::Delete | WriteKind::Upsert { replaces: true, .. }
             ),
             columns,
+        })
+    }
+
+    /// Whether every existing row stays, with the same values in its [keys](is_key).
+    fn keeps_keys(&self) -> bool {
+        let mut keys =
+            self.table.columns.iter().enumerate().filter(|it| is_key(&self.table, &it.1.name));
+        self.assigned.as_ref().is_some_and(|assigned| {
+            assigned.is_empty()
+                || !keys.any(|(at, column)| {
+                    assigned.contains(&at) || modify::may_change_by_itself(column)
+                })
         })
     }
 

@@ -27,13 +27,15 @@ pub fn may_divide(sql: &[u8]) -> bool {
 }
 
 /// The words that begin an expression that returns one of its operands. A result pads that number to
-/// the largest scale among them, but a string is assigned its own digits.
-const CHOICES: [&str; 7] = ["CASE", "COALESCE", "GREATEST", "IF", "IFNULL", "LEAST", "NULLIF"];
+/// the largest scale among them, but a string is assigned its own digits. So it is of `UNIX_TIMESTAMP`.
+const CHOICES: [&str; 8] =
+    ["CASE", "COALESCE", "GREATEST", "IF", "IFNULL", "LEAST", "NULLIF", "UNIX_TIMESTAMP"];
 
 /// Whether a string may be assigned other digits of an expression, or of a query's only item, than a
 /// result has. It is cheap, and may be true if not.
 pub fn may_print_other_digits(sql: &[u8]) -> bool {
-    let mut words = sql.split(|it| !it.is_ascii_alphabetic()).filter(|it| !it.is_empty());
+    let mut words =
+        sql.split(|it| !it.is_ascii_alphabetic() && *it != b'_').filter(|it| !it.is_empty());
     let first = words.find(|it| !it.eq_ignore_ascii_case(b"SELECT")).unwrap_or_default();
     may_divide(sql)
         || (CHOICES.iter().any(|it| first.eq_ignore_ascii_case(it.as_bytes()))

@@ -34,7 +34,21 @@ pub struct SqlTemplate {
     pub compared_variables: Vec<(usize, usize)>,
     /// Whether it reads a column, or has a `COLLATE` clause.
     pub has_other_collations: bool,
+    /// Whether it has a string whose collation prevails over a literal's, but not over a variable's.
+    pub has_system_strings: bool,
 }
+
+/// The functions whose result has a collation of its own, or depends on the coercibility of an argument.
+const SYSTEM_STRING_FUNCTIONS: [&str; 8] = [
+    "COERCIBILITY",
+    "CURRENT_USER",
+    "DATABASE",
+    "JSON_UNQUOTE",
+    "SCHEMA",
+    "SESSION_USER",
+    "SYSTEM_USER",
+    "USER",
+];
 
 /// A fragment of a [`SqlTemplate`].
 #[derive(Clone, Debug, PartialEq)]
@@ -417,6 +431,10 @@ impl VariableFinder<'_> {
             destinations,
             compared: compared.collect(),
             has_other_collations: self.has_other_collations,
+            has_system_strings: (0..pieces.len()).any(|at| {
+                pieces.is_any_word(at, &SYSTEM_STRING_FUNCTIONS)
+                    || matches!(pieces.kind(at), Some(TokenKind::Introducer | TokenKind::LongArrow))
+            }),
         }
     }
 }

@@ -128,7 +128,11 @@ impl<'c> Analysis<'c> {
             let is_cross_shard = !self.catalog.is_enforced_by_servers(table, key);
             // InnoDB checks a key whenever it writes an entry of that key's index.
             self.effects.needs_checks_off |= is_cross_shard;
-            if !change.may_change(&key.columns) && !has_clock(table, &key.columns, cause) {
+            let is_rewritten = cause == Cause::Statement && change.may_change(table.primary_key());
+            if !is_rewritten
+                && !change.may_change(&key.columns)
+                && !has_clock(table, &key.columns, cause)
+            {
                 continue;
             }
 

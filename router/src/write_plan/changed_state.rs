@@ -74,11 +74,6 @@ impl ChangedState {
         (0..tokens.len()).any(is_used).then_some(state)
     }
 
-    /// The database of the statement's unqualified names.
-    pub fn database(&self) -> Option<&str> {
-        self.database.as_deref()
-    }
-
     /// Whether the token at `at` is a user variable that may change.
     pub fn has_variable(&self, tokens: &Tokens<'_>, at: usize) -> bool {
         tokens.kind(at) == Some(TokenKind::UserVariable)

@@ -50,6 +50,8 @@ const FILES: &[(&str, &str)] = &[
     ("procedures", include_str!("cases/procedures.sql")),
     ("triggers", include_str!("cases/triggers.sql")),
     ("batches", include_str!("cases/batches.sql")),
+    ("row_order", include_str!("cases/row_order.sql")),
+    ("step_values", include_str!("cases/step_values.sql")),
     ("streaming", include_str!("cases/streaming.sql")),
     ("writing_functions", include_str!("cases/writing_functions.sql")),
     ("conversions", include_str!("cases/conversions.sql")),

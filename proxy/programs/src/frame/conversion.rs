@@ -2,6 +2,9 @@
 
 use crate::value::DataType;
 
+/// Ends the name of a [lenient](Conversion::lenient) conversion.
+pub(crate) const LENIENT: &str = "_lenient";
+
 /// A stored function on all shards that converts a value to its parameter's declared type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversion {
@@ -53,7 +56,7 @@ impl Conversion {
     /// Returns the conversion that adjusts the values which this one rejects.
     #[must_use]
     pub fn lenient(&self) -> Self {
-        let function = format!("{}_lenient", self.function);
+        let function = format!("{}{LENIENT}", self.function);
         Self { function, parameter: Parameter::Lenient, ..self.clone() }
     }
 

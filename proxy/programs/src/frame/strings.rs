@@ -81,7 +81,7 @@ impl<'a> Strings<'a> {
                 && quoted(value).is_some();
             !is_usual && !matches!(value.string(), Some(Value::Binary(_)))
         };
-        let need_collations = variables.iter().any(differs);
+        let need_collations = text.has_system_strings || variables.iter().any(differs);
         let may_be_explicit =
             !text.has_other_collations && variables.iter().all(|it| it.1 == variables[0].1);
         Self { frame, text, catalog, need_collations, may_be_explicit }

@@ -196,24 +196,6 @@ impl<H: Host> Interpreter<'_, H> {
         self.state().variable("sql_mode").map_or("DEFAULT", |it| it.as_str()).to_owned()
     }
 
-    /// Fails if the last query had a warning that strict mode forbids for a value to be stored.
-    pub async fn check_strict_mode(&mut self) -> Result<(), StepError> {
-        let Some((number, state, text)) = self.host.diagnostics().strict_violation() else {
-            return Ok(());
-        };
-        if !self.is_strict().await? {
-            return Ok(());
-        }
-        Err(SqlError::from_server(number, state, text).into())
-    }
-
-    /// Whether the SQL mode is strict. Only a server knows its default.
-    pub async fn is_strict(&mut self) -> Result<bool, StepError> {
-        let sql = b"SELECT 1 FROM DUAL WHERE LOCATE('STRICT_', @@sql_mode) LIMIT 1";
-        let found = Box::pin(self.host.query_any_shard(sql)).await;
-        Ok(!found.map_err(StepError::Ended)?.rows.is_empty())
-    }
-
     /// Keeps the instants of `TIMESTAMP` variables, which hold local times, after the session has left
     /// the time zone `old`.
     pub(super) async fn follow_time_zone(

@@ -1,9 +1,8 @@
 //! A server copies a stored value to a column of the same type without checking it. The literal of an
 //! invalid one needs another SQL mode.
 
-use super::Interpreter;
+use super::{Interpreter, strict_mode::is_strict_mode};
 use crate::{Host, StepError, value::TypedValue};
-use shardline_backend::state::SqlLiteral;
 use shardline_error::{SqlError, failure::Failure};
 use shardline_model::{catalog::Column, er};
 use shardline_router::lexer::Lexer;
@@ -97,29 +96,21 @@ impl<H: Host> Interpreter<'_, H> {
         copies: &InvalidCopies,
         run: impl AsyncFnOnce(&mut H) -> Result<T, StepError>,
     ) -> Result<T, StepError> {
-        let own = self.state().variable("sql_mode").cloned();
-        let current = self.host.query_any_shard(b"SELECT CAST(@@sql_mode AS BINARY) LIMIT 1").await;
-        let names = current.map_err(StepError::Ended)?.rows.concat().pop().flatten();
-        let names = String::from_utf8_lossy(names.as_deref().unwrap_or_default());
-        let is_strict = |name: &&str| name.starts_with("STRICT_") || *name == "TRADITIONAL";
-        let was_strict = names.split(',').any(|it| is_strict(&it))
+        let mut modes = self.sql_modes().await?;
+        let was_strict = modes.iter().any(|it| is_strict_mode(it))
             && !Lexer::leading_tokens(sql, self.mode(), 2).is_keyword(1, "IGNORE");
-        let mut modes = Vec::from_iter(names.split(',').filter(|it| !it.is_empty()));
         let enums = copies.enum_columns();
-        modes.retain(|it| enums.is_empty() || !is_strict(it));
+        modes.retain(|it| enums.is_empty() || !is_strict_mode(it));
         // MySQL checks even a copy, and so does MariaDB in these modes.
         if copies.has_dates_of(sql, was_strict)
             && self.mode().is_mariadb()
-            && !names.contains("NO_ZERO_")
+            && !modes.iter().any(|it| it.starts_with("NO_ZERO_"))
         {
-            modes.push("ALLOW_INVALID_DATES");
+            modes.push("ALLOW_INVALID_DATES".to_owned());
         }
-        let mode = SqlLiteral::text(modes.join(",").as_bytes(), None).map_err(SqlError::from)?;
 
         let scope = self.host.begin_scope(false)?;
-        self.state_mut().restore_variable("sql_mode", Some(mode));
-        let mut done = run(self.host).await;
-        self.state_mut().restore_variable("sql_mode", own);
+        let mut done = self.with_sql_modes(&modes, run).await;
         if done.is_ok() && !enums.is_empty() {
             let is_expected = |it: &SqlError| {
                 let names_column = |name: &&str| it.message_text().contains(&format!("'{name}'"));

@@ -110,14 +110,14 @@ impl<H: Host> Interpreter<'_, H> {
     /// Strict mode applies to the items of SELECT .. INTO, but not to its other clauses or inside an aggregate.
     /// A second query tells where a warning came from.
     pub(super) async fn check_strict_items(&mut self, query: &[u8]) -> Result<(), StepError> {
-        if self.host.diagnostics().strict_violation().is_none() {
+        if self.strict_violation().is_none() {
             return Ok(());
         }
         let mut is_from_items = true;
         if let Some(rest) = without_items(query, self.mode()) {
             let warnings = self.host.diagnostics().clone();
             is_from_items = match Box::pin(self.rows(&rest, H::Context::default())).await {
-                Ok(_) => self.host.diagnostics().strict_violation().is_none(),
+                Ok(_) => self.strict_violation().is_none(),
                 Err(StepError::Raised(_)) => false,
                 Err(ended) => return Err(ended),
             };

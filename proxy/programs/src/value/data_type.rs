@@ -17,7 +17,7 @@ pub struct DataType<'t> {
 pub enum Storage {
     /// Its number.
     Number,
-    /// Its number, but a time as such: each server family drops or rounds its fraction in its own way.
+    /// Its number, but a date or time as such, which each of these types converts in its own way: integers, `BIT` and `YEAR`.
     Integer,
     /// Its number, with the sign of zero: a plain `FLOAT`.
     Float,
@@ -76,9 +76,9 @@ impl<'t> DataType<'t> {
             Storage::Float
         } else if self.is("enum") && self.rest.contains("''") && self.member_number("").is_some() {
             Storage::EmptyMember
-        } else if self.is_integer() {
+        } else if self.is_integer() || self.is_any(&["bit", "year"]) {
             Storage::Integer
-        } else if self.is_decimal() || self.is_real() || self.is("bit") {
+        } else if self.is_decimal() || self.is_real() {
             Storage::Number
         } else if self.is_any(&TEXTS) {
             Storage::Text

@@ -342,9 +342,7 @@ impl TypedValue {
         let (Value::Number(text) | Value::Text(text)) = &self.literal else { return None };
         Some(match (&self.kind, storage) {
             (Kind::Member(number), Number | Integer) => Value::Number(number.to_string()),
-            (Kind::Temporal(_), Integer)
-                if text.contains('.') && !self.typed().starts_with('\'') =>
-            {
+            (Kind::Temporal(_), Integer) if !self.typed().starts_with('\'') => {
                 Value::Number(self.typed())
             }
             (Kind::Temporal(_), Number | Integer) => {

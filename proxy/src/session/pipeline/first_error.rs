@@ -46,10 +46,8 @@ async fn repeat(
             && !template.traits().assigns_variables
     });
     let Some(plan) = plan else { return Err(error.into()) };
-    for used in plan.tables.values().filter(|it| it.is_written) {
-        if !super::write_steps::can_roll_back(&session.exec, &used.table).await {
-            return Err(error.into());
-        }
+    if !super::write_steps::can_roll_back_all(&session.exec, plan).await {
+        return Err(error.into());
     }
 
     let diagnostics = session.exec.diagnostics.clone();

@@ -77,6 +77,9 @@ impl Session {
         if self.exec.temporary().is_any() && self.exec.state().checks_foreign_keys() {
             hidden_tables::check(&self.exec, (template, statement.sql), effects)?;
         }
+        if statement.context.keeps_earlier_rows {
+            return Ok(true);
+        }
         let Some(effects) = effects.filter(|it| !it.is_load) else { return Ok(false) };
         if effects.fires_in_proxy
             || !effects.checks_in_proxy

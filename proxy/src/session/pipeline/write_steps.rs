@@ -12,8 +12,11 @@ use crate::{
 use futures_util::future::BoxFuture;
 use host::SessionHost;
 use shardline_error::{SqlError, failure::Failure};
-use shardline_model::catalog::{Catalog, Table, TableKind};
-use shardline_programs::calls;
+use shardline_model::{
+    catalog::{Catalog, Table, TableKind},
+    er,
+};
+use shardline_programs::{StepError, calls};
 use shardline_router::{
     plan::TableName,
     write_plan::WritePlan,
@@ -54,6 +57,16 @@ pub(super) async fn can_roll_back(exec: &Executor, table: &Table) -> bool {
     };
     let Some(shard) = shard else { return false };
     Box::pin(exec.shared.distributed.is_transactional(&catalog, shard, &name.into())).await
+}
+
+/// The same for all tables that a write may change.
+pub(super) async fn can_roll_back_all(exec: &Executor, plan: &WritePlan) -> bool {
+    for used in plan.tables.values().filter(|it| it.is_written) {
+        if !can_roll_back(exec, &used.table).await {
+            return false;
+        }
+    }
+    true
 }
 
 impl Session {
@@ -110,6 +123,7 @@ impl Session {
         let tables = || plan.changes.iter().map(|it| &it.table);
         let reads_old_values = statement.context.old_values == OldValues::Unread
             && !calls_functions
+            && !statement.context.keeps_earlier_rows
             && tables().any(|it| it.depends_on_session());
         // Parts of the statement may never run, so a server must check it as a whole.
         let needs_validation = !matches!(&write.body,
@@ -128,6 +142,7 @@ impl Session {
             mode: self.exec.mode(),
             checks_foreign_keys: self.exec.state().checks_foreign_keys(),
             calls_functions,
+            keeps_earlier_rows: statement.context.keeps_earlier_rows,
             checks_ids: !self.exec.settings.allow_explicit_ids,
         };
         let request = Request { plan, statement: &write, sql: &sql, catalog: &known, settings };
@@ -153,8 +168,11 @@ impl Session {
         let scope = self.begin_scope()?;
         let outer_zone = self.programs.replace_next_zone(None);
 
-        let mut host = SessionHost::new(self, &scope);
+        let mut host = SessionHost::new(self, &scope, request.statement);
         let done = shardline_rowwise::run(&mut host, request).await;
+        let keeps_rows = request.settings.keeps_earlier_rows
+            && matches!(&done, Err(StepError::Raised(it)) if it.error.number != er::NOT_SUPPORTED_YET);
+        let undone = if keeps_rows { host.undo_failed_row().await } else { Ok(()) };
         let response = host.finish();
 
         if let Some(zone) = self.programs.replace_next_zone(outer_zone) {
@@ -167,7 +185,10 @@ impl Session {
         }
         drop(now);
 
-        let done = self.end_scope(scope, done).await;
+        let done = match keeps_rows {
+            true => self.end_scope(scope, undone.map_err(Failure::from)).await.and(done),
+            false => self.end_scope(scope, done).await,
+        };
         if is_pinned {
             self.exec.variables.unpin_timestamp();
         }

@@ -250,15 +250,43 @@ pub(super) fn are_ignored(pieces: &Pieces<'_>, statement: &Statement, table: &Ta
         listed.iter().position(|it| *it == id).is_none_or(|at| selects_null(statement, at))
     });
 
-    let is_id = |at: usize| {
-        let name = pieces.identifier(at);
-        name.is_some_and(|it| {
-            it.eq_ignore_ascii_case("_rowid") || table.column_index(&it) == Some(id)
-        })
-    };
     let mut update =
         (0..pieces.len()).skip_while(|at| !pieces.are_words(*at, &["ON", "DUPLICATE", "KEY"]));
-    is_generated && !update.any(is_id)
+    is_generated && !update.any(|at| names_id(pieces, at, table))
+}
+
+fn names_id(pieces: &Pieces<'_>, at: usize, table: &Table) -> bool {
+    pieces.identifier(at).is_some_and(|it| {
+        it.eq_ignore_ascii_case("_rowid") || table.column_index(&it) == table.auto_increment
+    })
+}
+
+/// Refuses rows in which a later value reads the id. A server generates it only after all values.
+pub(super) fn check_unread(
+    pieces: &Pieces<'_>,
+    table: &Table,
+    auto: &ColumnSource,
+    rows: &[Row],
+) -> Result<(), Refusal> {
+    let Some(position) = auto.position else { return Ok(()) };
+    let later = rows.iter().flat_map(|row| row.values.iter().skip(position + 1));
+    for (range, _) in later.filter(|it| matches!(it.1, ValueSource::Expression)) {
+        let mut at = range.start;
+        while at < range.end {
+            if names_id(pieces, at, table) {
+                return Err(Refusal::not_supported(
+                    "a value reads the AUTO_INCREMENT column",
+                    "omit that column",
+                ));
+            }
+            at = if pieces.is_word(at + 1, "SELECT") {
+                pieces.after_parenthesis(at)
+            } else {
+                at + 1
+            };
+        }
+    }
+    Ok(())
 }
 
 /// Whether the statement inserts from one SELECT, whose item at `position` is NULL.

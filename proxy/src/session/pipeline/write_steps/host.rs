@@ -39,7 +39,7 @@ use shardline_router::{
 };
 use shardline_rowwise::{Host, Outcome};
 use shardline_txn_driver::isolation::Isolation;
-use shardline_wire::OkPacket;
+use shardline_wire::{Capabilities, OkPacket};
 use std::mem::{replace, take};
 
 /// A session that runs the steps of one write.
@@ -48,6 +48,8 @@ pub(super) struct SessionHost<'s> {
     response: PendingResponse,
     /// Whether the write has a transaction of its own.
     is_autocommit: bool,
+    /// Whether it has IGNORE.
+    ignores: bool,
     /// The open savepoints, each with the warnings before it.
     savepoints: Vec<(usize, Diagnostics)>,
     invalid_copies: InvalidCopies,
@@ -61,15 +63,38 @@ pub(super) struct PendingResponse {
 }
 
 impl<'s> SessionHost<'s> {
-    pub(super) fn new(session: &'s mut Session, scope: &StatementScope) -> Self {
+    pub(super) fn new(
+        session: &'s mut Session,
+        scope: &StatementScope,
+        write: &WriteStatement,
+    ) -> Self {
         let is_autocommit = scope.savepoint.is_none();
         Self {
             session,
             is_autocommit,
+            ignores: write.ignores,
             response: PendingResponse::default(),
             savepoints: Vec::new(),
             invalid_copies: InvalidCopies::default(),
         }
+    }
+
+    /// Undoes the row at which the write has failed.
+    pub(super) async fn undo_failed_row(&mut self) -> Result<(), StepError> {
+        self.savepoints.truncate(1);
+        self.end_savepoint(true).await
+    }
+
+    /// Runs a query with expressions of the client.
+    async fn evaluating<T>(
+        &mut self,
+        sql: &[u8],
+        run: impl AsyncFnOnce(&mut Session) -> Result<T, StepError>,
+    ) -> Result<T, StepError> {
+        if self.ignores {
+            return Box::pin(self.session.interpreter().ignoring_errors(sql, run)).await;
+        }
+        Box::pin(run(self.session)).await
     }
 
     pub(super) fn finish(self) -> PendingResponse {
@@ -115,7 +140,10 @@ impl Host for SessionHost<'_> {
     }
 
     async fn open_rows(&mut self, sql: &[u8]) -> Result<Pages, Self::Failure> {
-        Box::pin(self.session.interpreter().open_pages(sql, query_context())).await
+        let open = async |session: &mut Session| {
+            session.interpreter().open_pages(sql, query_context()).await
+        };
+        self.evaluating(sql, open).await
     }
 
     async fn next_rows(&mut self, rows: &mut Pages) -> Result<Vec<Vec<TypedValue>>, Self::Failure> {
@@ -129,7 +157,10 @@ impl Host for SessionHost<'_> {
             let format = session.interpreter().exact_format(sql);
             read(session, sql, format).await
         };
-        Box::pin(with_subquery_locks(self.session, (sql, query_context()), run)).await
+        let locking = async |session: &mut Session| {
+            with_subquery_locks(session, (sql, query_context()), run).await
+        };
+        self.evaluating(sql, locking).await
     }
 
     async fn is_strict(&mut self) -> Result<bool, Self::Failure> {
@@ -317,13 +348,10 @@ impl Host for SessionHost<'_> {
         Ok(read[at].clone())
     }
 
-    fn replace_time_zone(&mut self, zone: Option<String>) -> Option<String> {
-        let before =
-            self.session.exec.state().variable("time_zone").map(|it| it.as_str().to_owned());
-        self.session
-            .exec
-            .state_mut()
-            .restore_variable("time_zone", zone.as_deref().map(SqlLiteral::from_trusted));
+    fn replace_variable(&mut self, name: &'static str, value: Option<String>) -> Option<String> {
+        let state = self.session.exec.state_mut();
+        let before = state.variable(name).map(|it| it.as_str().to_owned());
+        state.restore_variable(name, value.as_deref().map(SqlLiteral::from_trusted));
         before
     }
 
@@ -385,9 +413,14 @@ impl PendingResponse {
                 format!("Rows matched: {first}  Changed: {second}  Warnings: {warnings}")
             }
         });
-        exec.note_affected(outcome.affected);
+        // Such a client also counts the rows that IGNORE has skipped.
+        let counts_matches = matches!(write.body, WriteBody::Change(_))
+            && exec.client.capabilities().contains(Capabilities::FOUND_ROWS);
+        let affected_rows =
+            outcome.counts.filter(|_| counts_matches).map_or(outcome.affected, |it| it.0);
+        exec.note_affected(affected_rows);
         let ok = OkPacket {
-            affected_rows: outcome.affected,
+            affected_rows,
             last_insert_id: outcome.insert_id,
             warnings,
             info: info.unwrap_or_default().into(),

@@ -25,7 +25,7 @@ pub(super) async fn run(
     let is_pinned = session.exec.variables.pin_timestamp()?;
     let scope = session.begin_scope()?;
     let run = async {
-        let mut host = SessionHost::new(session, &scope);
+        let mut host = SessionHost::new(session, &scope, request.statement);
         let prepared = old_values::prepare(&mut host, request).await;
         session.exec.diagnostics.clear();
         let Some(PreparedWrite { sql, may_be_staged }) = prepared? else { return Ok(None) };
