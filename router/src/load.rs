@@ -1,7 +1,11 @@
 //! Routes the lines of a LOAD DATA LOCAL INFILE to shards. Lines are forwarded unchanged, so the
 //! servers parse them as usual; only ids from the cluster's sequence are inserted.
 
+mod rows;
+
 pub use crate::lexer::lines::{Format, Line, LineSplitter, Value};
+pub use rows::LoadRows;
+pub(crate) use rows::LoadedColumn;
 
 use crate::{lexer::SqlMode, plan::Refusal, planner::insert::bind::no_owner};
 use data_encoding::HEXLOWER;
@@ -33,48 +37,6 @@ pub struct Load {
     pub(crate) home: Option<LoadRouting>,
     /// The AUTO_INCREMENT column, when the cluster's sequence fills it.
     pub(crate) ids: Option<LoadIdColumn>,
-}
-
-/// Converts lines to the rows of an INSERT.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoadRows {
-    /// The statement text before the first row.
-    pub(crate) head: String,
-    /// Number of columns to fill.
-    pub(crate) columns: usize,
-    /// The file's character set; None means the database default.
-    pub charset: Option<String>,
-}
-
-impl LoadRows {
-    /// Whether existing rows are replaced.
-    pub fn replaces(&self) -> bool {
-        self.head.starts_with("REPLACE")
-    }
-
-    /// Appends a line to `sql`, starting the statement if it is empty. Returns false if the line
-    /// has too few fields; the remaining columns then get their defaults.
-    pub fn write(&self, line: &Line<'_>, charset: &str, sql: &mut Vec<u8>) -> bool {
-        sql.extend_from_slice(if sql.is_empty() { self.head.as_bytes() } else { b"," });
-        let mut whole = true;
-        for column in 0..self.columns {
-            sql.push(if column > 0 { b',' } else { b'(' });
-            match line.value(column) {
-                None => {
-                    whole = false;
-                    sql.extend_from_slice(b"DEFAULT");
-                }
-                Some(Value::Null) => sql.extend_from_slice(b"NULL"),
-                Some(Value::Text(text)) => {
-                    sql.extend_from_slice(format!("_{charset} x'").as_bytes());
-                    sql.extend(HEXLOWER.encode(text.as_ref()).into_bytes());
-                    sql.push(b'\'');
-                }
-            }
-        }
-        sql.push(b')');
-        whole
-    }
 }
 
 /// Routing information for a sharded table.

@@ -310,7 +310,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         };
         self.host.programs_mut().affected += 1;
         let cells = self.typed_row(&rows.columns, &row);
-        self.put(frame, into.iter().cloned().zip(cells).collect()).await
+        self.put_noting_rounding(frame, into.iter().cloned().zip(cells).collect()).await
     }
 
     /// Evaluates a condition. NULL counts as false.
@@ -338,7 +338,7 @@ impl<'h, H: Host> Interpreter<'h, H> {
         self.declare_field(frame, variable).await?;
         let cell = self.value_for(&frame.procedure.variables[variable].kind, frame, value).await;
         let cell = cell.inspect_err(|_| frame.fail_assignment(variable))?;
-        self.put(frame, vec![(Target::Local(variable), cell)]).await
+        self.put_noting_rounding(frame, vec![(Target::Local(variable), cell)]).await
     }
 
     async fn signal(

@@ -101,9 +101,14 @@ impl Diagnostics {
         self.own().rfind(|one| one.level == Level::Error).map(|one| one.code)
     }
 
-    /// The last warning: its number and text.
+    /// The last warning, or else the last note that `SQLWARNING` covers: its number and text.
     pub fn last_warning(&self) -> Option<(u16, &[u8])> {
-        let last = self.own().rfind(|one| one.level == Level::Warning)?;
+        let is_note =
+            |one: &&Condition| one.level == Level::Note && state_of(one.code).starts_with(b"01");
+        let last = self
+            .own()
+            .rfind(|one| one.level == Level::Warning)
+            .or_else(|| self.own().rfind(is_note))?;
         Some((last.code, &last.message))
     }
 

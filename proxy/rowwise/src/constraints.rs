@@ -35,6 +35,14 @@ pub(crate) fn is_failed_check(error: &SqlError) -> bool {
     [er::CONSTRAINT_FAILED, er::CHECK_CONSTRAINT_VIOLATED].contains(&error.number)
 }
 
+pub(crate) fn null_error(column: &Column) -> SqlError {
+    SqlError::of_program(
+        er::BAD_NULL_ERROR,
+        b"23000",
+        &format!("Column '{}' cannot be null", column.name),
+    )
+}
+
 /// Returns error 1452 for a key of `child`.
 pub fn no_parent(key: &shardline_model::details::ForeignKey, child: &Table) -> SqlError {
     let text = format!(

@@ -6,7 +6,7 @@ use crate::{
     assigned_columns::read_by_default,
     batch::{Batch, Write},
     clauses::Clauses,
-    constraints::{is_about_row, is_failed_check, is_violation},
+    constraints::{is_about_row, is_failed_check, is_violation, null_error},
     new_row::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo},
     sql::{Expression, columns_read},
@@ -456,8 +456,7 @@ impl<H: Host> Run<'_, H> {
                 continue;
             }
 
-            let text = format!("Column '{}' cannot be null", column.name);
-            let error = SqlError::of_program(er::BAD_NULL_ERROR, b"23000", &text);
+            let error = null_error(column);
             if insert.rows.len() == 1 || self.host.is_strict().await? {
                 return Err(error.into());
             }

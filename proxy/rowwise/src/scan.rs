@@ -2,7 +2,10 @@
 //! action may have deleted it, or made it match the condition or cease to.
 
 use crate::{
-    Host, Outcome, Run, TypedValue, clauses::Clauses, row::TableInfo, sql::with_columns,
+    Host, Outcome, Run, TypedValue,
+    clauses::Clauses,
+    row::TableInfo,
+    sql::{columns_read, with_columns},
     streaming::RowFilter,
 };
 use shardline_model::{
@@ -15,6 +18,7 @@ use shardline_router::{
     write_plan::{TableChange, positions},
     write_statement::{Change, Insert, Sql},
 };
+use std::ops::Range;
 
 /// How a DELETE without a sort or a join finds its rows.
 #[derive(Clone)]
@@ -55,18 +59,34 @@ fn reaches(change: &TableChange, table: TableId) -> bool {
     change.actions().flat_map(|it| &it.change).any(|it| it.table.id == table || reaches(it, table))
 }
 
+fn nulled_columns(table: &Table) -> Vec<usize> {
+    let keys = table.foreign_keys().iter().filter(|it| has_action(it, ReferentialAction::SetNull));
+    keys.flat_map(|it| positions(table, &it.columns)).collect()
+}
+
+fn is_call(query: &Clauses<'_>, at: usize) -> bool {
+    let has_arguments = query.is(at, TokenKind::Word) && query.is(at + 1, TokenKind::LeftParen);
+    query.tokens.is_keyword(at, "CASE")
+        || (has_arguments && !query.tokens.is_any_keyword(at, &["IN", "AND", "OR", "NOT"]))
+}
+
+/// Whether a DELETE in the order of the primary key scans that key. Without LIMIT, or through the index of a
+/// foreign key, a server finds and sorts all rows first.
+fn scans_primary_key(query: &Clauses<'_>, table: &Table, alias: &str) -> bool {
+    let nulled = nulled_columns(table);
+    let uses_index = |range: Range<usize>| {
+        let read = columns_read(query.text(range.clone()), (table, alias), query.tokens.mode);
+        read.iter().all(|it| nulled.contains(it)) && !range.into_iter().any(|at| is_call(query, at))
+    };
+    !query.clause("LIMIT").is_empty() && !query.conjuncts().into_iter().any(uses_index)
+}
+
 /// Returns a query's condition so that it also holds for the rows that SET NULL may make it hold for.
 /// `None` if there can be none.
 fn widened(query: &Clauses<'_>, table: &Table, alias: &str) -> Option<Sql> {
-    let keys = table.foreign_keys().iter().filter(|it| has_action(it, ReferentialAction::SetNull));
-    let nulled = Vec::from_iter(keys.flat_map(|it| positions(table, &it.columns)));
-    let tokens = &query.tokens;
-    let may_accept_null = |at: usize| {
-        let is_call = query.is(at, TokenKind::Word) && query.is(at + 1, TokenKind::LeftParen);
-        tokens.text(at) == b"<=>"
-            || tokens.is_any_keyword(at, &["IS", "CASE"])
-            || (is_call && !tokens.is_keyword(at, "IN"))
-    };
+    let (nulled, tokens) = (nulled_columns(table), &query.tokens);
+    let may_accept_null =
+        |at: usize| tokens.text(at) == b"<=>" || tokens.is_keyword(at, "IS") || is_call(query, at);
 
     let (mut conjuncts, mut is_wider) = (Vec::new(), false);
     for range in query.conjuncts() {
@@ -92,8 +112,11 @@ impl<H: Host> Run<'_, H> {
         let own = self.plan.changes.first().filter(|it| reaches(it, scan.table))?;
         let sql = as_query(change);
         let query = Clauses::of(&sql, self.settings.mode)?;
-        let condition =
-            widened(&query, &own.table, scan.alias.as_deref().unwrap_or(&own.table.name))?;
+        let alias = scan.alias.as_deref().unwrap_or(&own.table.name);
+        if change.is_ordered() && !scans_primary_key(&query, &own.table, alias) {
+            return None;
+        }
+        let condition = widened(&query, &own.table, alias)?;
         let wider = Change {
             selection: [query.text(query.tables()), b" WHERE ", &condition].concat(),
             order_and_limit: query.text(query.clause("ORDER")).to_vec(),

@@ -2,7 +2,8 @@
 
 use crate::{
     Host, Outcome, Run, Value,
-    constraints::{is_about_row, is_failed_check},
+    change::Assignments,
+    constraints::{is_about_row, is_failed_check, null_error},
     new_row::{NewRow, insert_sql, new_rows},
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
@@ -216,6 +217,21 @@ impl<H: Host> Run<'_, H> {
         Ok(self.as_stored(given, column, true).await)
     }
 
+    /// Rejects NULL for a `NOT NULL` foreign key, before the value that replaces it can lack a parent.
+    async fn check_null_keys(
+        &mut self,
+        info: &TableInfo,
+        old: &Row,
+        assignments: &mut Assignments,
+    ) -> Result<(), H::Failure> {
+        let columns = &info.table.columns;
+        let keys = info.parents.iter().flat_map(|it| it.columns.iter().copied());
+        let keys = Vec::from_iter(keys.filter(|at| !columns[*at].nullable));
+        let new = self.assign(info, None, old, assignments, &keys).await?;
+        let null = keys.into_iter().find(|at| new[*at] == Some(Value::Null));
+        null.map_or(Ok(()), |at| Err(null_error(&columns[at]).into()))
+    }
+
     /// Runs ON DUPLICATE KEY UPDATE on an existing row.
     pub(crate) async fn update_duplicate(
         &mut self,
@@ -254,10 +270,14 @@ impl<H: Host> Run<'_, H> {
             assignments
                 .push((*target, Expression::for_column(&sql, &info.table.columns[*target], mode)));
         }
+        // Unlike an UPDATE, an INSERT of one row or from a query rejects NULL in every mode.
+        let rejects_null = insert.rows.len() <= 1 && !self.ignores;
+        if rejects_null && info.triggers(true, RowEvent::Update).next().is_none() {
+            self.check_null_keys(info, old, &mut assignments).await?;
+        }
         let (done, updated) = self.update(info, (None, false), old, assignments).await?;
-        // Unlike an UPDATE, an INSERT of one row rejects NULL in every mode.
         let null = done.warnings.iter().find(|it| it.number == er::BAD_NULL_ERROR);
-        if let Some(error) = null.filter(|_| insert.rows.len() == 1 && !self.ignores) {
+        if let Some(error) = null.filter(|_| rejects_null) {
             return Err(error.clone().into());
         }
         if done.has_failed_check() {

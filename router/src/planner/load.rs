@@ -7,7 +7,7 @@ use crate::{
     access_set::AccessSetForm,
     bind::{column_index, find_table, same_name},
     lexer::SqlMode,
-    load::{Format, KeyColumn, KeySource, Load, LoadIdColumn, LoadRouting, LoadRows},
+    load::{Format, KeyColumn, KeySource, Load, LoadIdColumn, LoadRouting, LoadRows, LoadedColumn},
     plan::{AffectedRows, InsertId, Plan, Refusal, ShardStatement, StatementTraits, Write},
     planner::{
         Context, functions,
@@ -226,11 +226,11 @@ impl<'a> Fields<'a> {
     /// Describes how to convert lines to INSERTs, so that global indexes are maintained.
     fn rows(&self, clauses: &Clauses) -> Result<LoadRows, Refusal> {
         let column = |item: &FieldTarget| match item {
-            FieldTarget::Column(name) => Some(quote_identifier(name)),
+            FieldTarget::Column(name) => column_index(self.table, name),
             FieldTarget::Variable => None,
         };
-        let names: Option<Vec<String>> = self.items.iter().map(column).collect();
-        let Some(names) = names.filter(|_| self.assigned.is_empty()) else {
+        let columns: Option<Vec<usize>> = self.items.iter().map(column).collect();
+        let Some(columns) = columns.filter(|_| self.assigned.is_empty()) else {
             return Err(Refusal::not_supported(
                 format!(
                     "LOAD DATA with SET or user variables is not supported for table '{}', which \
@@ -240,6 +240,9 @@ impl<'a> Fields<'a> {
                 "put the values in the file, and add their columns to the column list",
             ));
         };
+        let names = Vec::from_iter(
+            columns.iter().map(|at| quote_identifier(&self.table.columns[*at].name)),
+        );
         // With LOCAL, a duplicate key never aborts the load.
         let verb = if clauses.replaces { "REPLACE" } else { "INSERT IGNORE" };
         let table = format!(
@@ -249,7 +252,7 @@ impl<'a> Fields<'a> {
         );
         Ok(LoadRows {
             head: format!("{verb} INTO {table} ({}) VALUES ", names.join(",")),
-            columns: names.len(),
+            columns: columns.into_iter().map(|at| LoadedColumn::of(self.table, at)).collect(),
             charset: clauses.charset.clone(),
         })
     }

@@ -341,3 +341,37 @@ async fn all_copies_of_a_broadcast_table_get_the_same_computed_values() -> Resul
     ensure!(copies[0].len() == 3 && copies[0] == copies[1], "{copies:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lines_that_become_inserts_store_what_one_server_stores() -> Result<()> {
+    let (database, mut client) = start().await?;
+    let (server, name) = (Server::start().await?, &database.name);
+    let mut alone = server.connect().await?;
+    sql::run(&mut alone, &[format!("CREATE DATABASE {name}"), format!("USE {name}")]).await?;
+    let create = "CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE, bytes VARBINARY(4) DEFAULT 'x', \
+        a INT DEFAULT 5, b DECIMAL(4,2) NOT NULL DEFAULT 6, c VARCHAR(5) NOT NULL DEFAULT 'x', d TEXT, \
+        e DATE NOT NULL DEFAULT '2020-01-01', f TIMESTAMP NULL DEFAULT '2020-01-01', \
+        g TIMESTAMP(2) NOT NULL DEFAULT '2020-01-01', h ENUM('p', 'q') NOT NULL DEFAULT 'q', \
+        i DATETIME DEFAULT NOW(), j INT DEFAULT (id + 1), k YEAR DEFAULT 2020, l BIT(3) DEFAULT 1, \
+        m SET('p') DEFAULT 'p', n TIME DEFAULT '01:00', o BINARY(2) NOT NULL DEFAULT 'ab') \
+        /*!999999 SHARD BY HASH (id) */";
+    let nulls = format!("\t{}\n", ["\\N"; 17].join("\t"));
+    let file = [b"1\n2\t2\t\xff\xfe\n3", nulls.as_bytes()].concat();
+
+    let mut results = Vec::new();
+    for side in [&mut alone, &mut client] {
+        sql::run(side, &[create, "SET timestamp = 1800000000.25"]).await?;
+        offer(side, file.clone());
+        side.query_drop("LOAD DATA LOCAL INFILE 'a' INTO TABLE t").await?;
+        let query = "SELECT id, u, HEX(bytes), a, b, c, d, e, f, g, h + 0, i, j, k, l + 0, m, n, HEX(o) FROM t ORDER BY id";
+        let rows = sql::rows(side, query).await?;
+        offer(side, format!("4{nulls}"));
+        results.push((
+            rows,
+            sql::error_of(side, "LOAD DATA LOCAL INFILE 'a' REPLACE INTO TABLE t").await?,
+        ));
+    }
+    assert_eq!(results[0].0.len(), 3);
+    assert_eq!(results[1], results[0]);
+    Ok(())
+}

@@ -4,7 +4,7 @@
 use super::{Interpreter, with_subquery_locks};
 use crate::{
     Host, StepError,
-    frame::{Conversion, Frame, Parameter},
+    frame::{Condition, Conversion, Frame, Parameter},
     value::{DataType, Instant, ResultFormat, TypedValue, Value, variable_type},
 };
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use shardline_router::{
     coercible,
     lexer::{Lexer, SqlMode},
     procedure::{
-        Charset, Digits, Part, SqlTemplate, Target, Variable, VariableType, may_divide,
-        may_print_other_digits, with_digits,
+        Charset, Digits, Instruction, Part, SqlTemplate, Target, Variable, VariableType,
+        may_divide, may_print_other_digits, read::RETURNED, with_digits,
     },
     reserved::{CONVERSIONS, OWN_SCHEMA},
 };
@@ -269,6 +269,27 @@ impl<H: Host> Interpreter<'_, H> {
             }
         }
         Ok(())
+    }
+
+    /// Like [`Self::put`], and then raises the note for a rounded `DECIMAL`, which a handler may catch.
+    pub(super) async fn put_noting_rounding(
+        &mut self,
+        frame: &mut Frame,
+        values: Vec<(Target, TypedValue)>,
+    ) -> Result<(), StepError> {
+        let procedure = frame.procedure.clone();
+        let rounded = values.iter().find_map(|(target, value)| {
+            let Target::Local(at) = target else { return None };
+            Some(&procedure.variables[*at]).filter(|it| value.is_rounded_in(&it.kind))
+        });
+        self.put(frame, values).await?;
+
+        let has_returned =
+            matches!(procedure.code.get(frame.at), Some(Instruction::Jump { to: RETURNED, .. }));
+        let Some(Variable { name, .. }) = rounded.filter(|_| !has_returned) else { return Ok(()) };
+        let text = format!("Data truncated for column '{name}' at row 1");
+        let error = SqlError::of_program(er::WARN_DATA_TRUNCATED, b"01000", &text);
+        Err(StepError::Raised(Condition { error, is_warning: true }))
     }
 
     pub(super) async fn put_local(

@@ -17,8 +17,10 @@ pub struct DataType<'t> {
 pub enum Storage {
     /// Its number.
     Number,
-    /// Its number, but a date or time as such, which each of these types converts in its own way: integers, `BIT` and `YEAR`.
+    /// Its number, but a date or time as such, whose fraction each server family drops or rounds in its own way.
     Integer,
+    /// The same, but the text of an invalid date.
+    YearOrBit,
     /// Its number, with the sign of zero: a plain `FLOAT`.
     Float,
     /// Its literal, unless it is an error value: an `ENUM` with the member `''`.
@@ -41,6 +43,12 @@ pub enum Storage {
     Time,
     /// Its literal.
     Other,
+}
+
+impl Storage {
+    pub(super) fn is_numeric(self) -> bool {
+        matches!(self, Self::Number | Self::Integer | Self::YearOrBit | Self::Float)
+    }
 }
 
 const INTEGERS: [&str; 8] =
@@ -76,7 +84,9 @@ impl<'t> DataType<'t> {
             Storage::Float
         } else if self.is("enum") && self.rest.contains("''") && self.member_number("").is_some() {
             Storage::EmptyMember
-        } else if self.is_integer() || self.is_any(&["bit", "year"]) {
+        } else if self.is_any(&["bit", "year"]) {
+            Storage::YearOrBit
+        } else if self.is_integer() {
             Storage::Integer
         } else if self.is_decimal() || self.is_real() {
             Storage::Number

@@ -1,6 +1,6 @@
 //! Column values, and their SQL literals.
 
-use super::{DataType, Instant, Storage, charset};
+use super::{DataType, Instant, charset};
 use data_encoding::HEXLOWER;
 use shardline_codec::{push_hex, push_json};
 use shardline_model::{
@@ -66,8 +66,7 @@ impl Value {
             _ => return None,
         };
         let number = u64::from_str_radix(str::from_utf8(digits).ok()?, radix).ok()?;
-        matches!(destination.storage(), Storage::Number | Storage::Integer | Storage::Float)
-            .then(|| Self::Number(number.to_string()))
+        destination.storage().is_numeric().then(|| Self::Number(number.to_string()))
     }
 
     /// Reads an expression that is a plain literal.

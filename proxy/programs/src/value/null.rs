@@ -48,7 +48,9 @@ impl TypedValue {
             _ if declared.is_decimal() => Value::Number(with_fraction("0", argument(1))),
             _ if declared.is_real() => Value::Number("0e0".to_owned()),
             _ if declared.is("year") => Value::Number("2000".to_owned()),
-            Storage::Number | Storage::Integer => Value::Number("0".to_owned()),
+            Storage::Number | Storage::Integer | Storage::YearOrBit => {
+                Value::Number("0".to_owned())
+            }
             Storage::Binary | Storage::Varbinary => Value::Binary(b"0".to_vec()),
             Storage::Text | Storage::Char | Storage::Json => Value::Text("0".to_owned()),
             _ => Value::Text(match () {

@@ -1,7 +1,7 @@
 //! Where a value's plain literal would mean something else than the value.
 
 use super::{
-    DataType, Storage, TypedValue, Value,
+    DataType, TypedValue, Value,
     typed::{Kind, has_valid_date},
 };
 use shardline_model::catalog::Column;
@@ -28,9 +28,7 @@ impl TypedValue {
     /// `None` if its literal will do, from which a route can be derived.
     pub(crate) fn compared_with(&self, columns: &[&Column]) -> Option<String> {
         let mut types = columns.iter().map(|it| DataType::of(&it.column_type));
-        let is_number = |it: DataType<'_>| {
-            matches!(it.storage(), Storage::Number | Storage::Integer | Storage::Float)
-        };
+        let is_number = |it: DataType<'_>| it.storage().is_numeric();
         let has_same_type = match &self.kind {
             Kind::Temporal("TIME") => types.all(|it| it.is("time")),
             Kind::Temporal(_) => types.all(|it| it.is_any(&["date", "datetime", "timestamp"])),

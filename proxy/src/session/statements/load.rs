@@ -403,7 +403,7 @@ impl Session {
             for (number, text) in &malformed {
                 self.exec.diagnostics.push(Level::Warning, *number, text.clone());
             }
-            let Some(ok) = done? else { continue };
+            let Some(ok) = done.map_err(with_load_error)? else { continue };
             let count = numbers.len() as u64;
             let replaces = rows.replaces();
             let met = match replaces {
@@ -435,6 +435,16 @@ impl Session {
         let name = rows.into_iter().next().and_then(|row| row.into_iter().next().flatten());
         Ok(name
             .map_or_else(|| "utf8mb4".into(), |name| String::from_utf8_lossy(&name).into_owned()))
+    }
+}
+
+/// LOAD DATA has an error of its own for NULL in a `NOT NULL` column.
+fn with_load_error(failure: Failure) -> Failure {
+    match failure {
+        Failure::Sql(error) if error.number == er::BAD_NULL_ERROR => {
+            SqlError::from_server(er::WARN_NULL_TO_NOTNULL, *b"22004", error.message).into()
+        }
+        failure => failure,
     }
 }
 

@@ -42,6 +42,11 @@ CREATE TABLE tree (id INT PRIMARY KEY, up INT, v INT, FOREIGN KEY (up) REFERENCE
 INSERT INTO tree VALUES (2, NULL, 1), (1, 2, 1), (3, 2, 1), (4, 3, 0), (5, 4, 1), (6, 3, 1), (7, 6, 1), (8, 7, 1);
 DELETE FROM tree WHERE v = 1 AND COALESCE(up, 0) = 0 ORDER BY id LIMIT 4;
 SELECT * FROM tree ORDER BY id;
+-- One that sorts finds its rows first.
+INSERT INTO tree VALUES (11, NULL, 2), (12, 11, 2), (13, 12, 2), (14, 13, 2), (15, 14, 2);
+DELETE FROM tree WHERE up IS NULL AND v = 2 ORDER BY id LIMIT 3;
+DELETE FROM tree WHERE COALESCE(up, 0) = 0 AND v = 2 ORDER BY id;
+SELECT * FROM tree ORDER BY id;
 DELETE FROM tree WHERE up IS NULL OR v = 7;
 SELECT * FROM tree ORDER BY id;
 

@@ -50,3 +50,21 @@ CREATE TRIGGER resetting BEFORE INSERT ON defaulted FOR EACH ROW BEGIN SET NEW.a
 INSERT INTO defaulted VALUES (1, 1, 'x', 1);
 #! mariadb
 SELECT * FROM defaulted;
+
+-- An upsert from a query rejects NULL in every mode.
+CREATE TABLE amount (id INT PRIMARY KEY, n DECIMAL(6,2), code VARCHAR(8) CHARACTER SET utf8mb3 NOT NULL DEFAULT 'e', FOREIGN KEY (code) REFERENCES code (name)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO source (id, s, zero) VALUES (2, '12,5', 0);
+SET sql_mode = '';
+INSERT IGNORE INTO amount (id) VALUES (1), (2);
+#! error 1048
+INSERT INTO amount (id) SELECT id FROM source ON DUPLICATE KEY UPDATE code = NULLIF(s, s);
+UPDATE source SET d = '2024-00-00' WHERE id = 2;
+INSERT INTO target (id, y, b, s) SELECT 20, d, d, 'x' FROM source WHERE id = 2;
+SET sql_mode = DEFAULT;
+SELECT * FROM amount ORDER BY id;
+SELECT y, b + 0 FROM target WHERE id = 20;
+
+-- A handler catches the note for a rounded DECIMAL.
+CREATE PROCEDURE rounding(OUT notes INT) BEGIN DECLARE v DECIMAL(6,2); DECLARE CONTINUE HANDLER FOR SQLWARNING SET notes = notes + 1; SET notes = 0; INSERT INTO amount (id, n) VALUES (60, 1.234); SET v = 1.230; SET notes = notes * 10; SET v = v / 7; SELECT n * 0.111 INTO v FROM amount WHERE id = 60; DROP TEMPORARY TABLE IF EXISTS absent; END;
+CALL rounding(@notes);
+SELECT @notes;
