@@ -44,6 +44,7 @@ mod load_warnings;
 mod orphans;
 mod outside_keys;
 pub mod replace;
+mod retry;
 mod row_inclusion;
 mod row_values;
 mod typed_json;

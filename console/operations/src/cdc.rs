@@ -179,7 +179,10 @@ impl ControlPlane {
         request: &BinlogRequest,
     ) -> Result<BinlogView, OperationError> {
         let lock = match self.binlog.settings() {
-            None => Some(self.lock_binlog_setup().await?),
+            None => {
+                self.wait_behind(|it| it.schema_changes.values().next().map(|it| it.job)).await;
+                Some(self.lock_binlog_setup().await?)
+            }
             Some(_) => None,
         };
         let catalog = self.catalog();

@@ -13,7 +13,7 @@ use shardline_meta_client::{MetaClient, ProposeError};
 use shardline_model::{
     catalog::{Catalog, ServerAddress},
     change::{Change, ChangeResult},
-    id::Epoch,
+    id::{Epoch, JobId},
 };
 use shardline_mysql::account::{Account, Endpoint, endpoint};
 use std::{
@@ -24,6 +24,9 @@ use std::{
 /// Attempts to change a record that others write too, and the pause that each retry adds.
 const CONFLICTS_MAX: u32 = 4;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a request that is not a job waits for a job that is in its way.
+const JOB_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A service that starts after the operations are created, or not at all in this process.
 pub(crate) type Late<T> = Arc<OnceLock<T>>;
@@ -39,6 +42,33 @@ impl ControlPlane {
     /// Clones the catalog: holding the shared snapshot would block acknowledging newer epochs.
     pub(crate) fn catalog(&self) -> Catalog {
         Catalog::clone(&self.meta.catalog())
+    }
+
+    /// Returns a catalog with every change that was made before the call.
+    pub(crate) async fn latest_catalog(&self) -> Result<Catalog, OperationError> {
+        let failed = |error| OperationError::unavailable("metadata", shardline_base::chain(&error));
+        let newest = self.meta.cluster_status().await.map_err(failed)?.epoch;
+        let mut epochs = self.meta.subscribe();
+        let seen = async { epochs.wait_for(|epoch| *epoch >= newest).await.is_ok() };
+        if tokio::time::timeout(JOB_WAIT_MAX, seen).await != Ok(true) {
+            let message = format!("catalog version {newest} has not reached this process");
+            return Err(OperationError::unavailable("metadata", message));
+        }
+        Ok(self.catalog())
+    }
+
+    /// Waits while `blocker` finds a running job. The caller reports a conflict that remains.
+    pub(crate) async fn wait_behind(&self, blocker: impl Fn(&Catalog) -> Option<JobId>) {
+        let deadline = Instant::now() + JOB_WAIT_MAX;
+        let is_blocked = |it: &Catalog| blocker(it).is_some_and(|job| it.is_job_running(job));
+        while is_blocked(&self.meta.catalog()) && Instant::now() < deadline {
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// Waits for the job that keeps the catalog from accepting `change`, if there is one.
+    pub(crate) async fn wait_until_accepted(&self, change: &Change) {
+        self.wait_behind(|catalog| catalog.check(change).err()?.blocking_job()).await;
     }
 
     pub(crate) async fn propose(&self, change: Change) -> Result<ChangeResult, OperationError> {

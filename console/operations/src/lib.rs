@@ -56,6 +56,8 @@ use topology::Topology;
 
 /// Time between two checks of the schedules.
 const SCHEDULE_PAUSE: Duration = Duration::from_secs(15);
+/// How often queued jobs are considered.
+const QUEUE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
 /// Interval at which a task checks whether this process has become the supervisor.
 const LEADER_POLL: Duration = Duration::from_secs(1);
 
@@ -204,6 +206,7 @@ impl Operations {
     pub async fn run(self: Arc<Self>, stop: Shutdown) {
         tokio::join!(
             stop.or(self.rebalancing.follow_jobs()),
+            stop.or(self.run_job_queue()),
             stop.or(self.localize_unique_keys()),
             stop.or(self.run_data_checks()),
             stop.or(self.watch_replica_indexes()),
@@ -213,6 +216,15 @@ impl Operations {
             stop.or(self.complete_function_records()),
             stop.or(self.save_moved_rows())
         );
+    }
+
+    async fn run_job_queue(&self) {
+        loop {
+            tokio::time::sleep(QUEUE_PAUSE).await;
+            if self.recovery.leads() {
+                self.rebalancing.start_queued_jobs().await;
+            }
+        }
     }
 
     /// Runs scheduled inspections and backups, and purges the recycle bin, until `stop`.

@@ -5,6 +5,7 @@ mod jobs;
 pub(crate) mod journal;
 mod key_arguments;
 mod measure;
+pub(crate) mod queue;
 pub(crate) mod rebalance;
 
 use crate::{

@@ -128,8 +128,9 @@ impl Operations {
             to: vec![catalog.shard_name(to)],
             ..PlanRequest::default()
         };
-        let request =
-            StartRequest { goal: Some(goal), until: UntilRequest::Finished, ..Default::default() };
+        // With a plan, it is not queued: the next round decides again.
+        let plan = Some(self.rebalancing.plan_of_now(&goal).await?);
+        let request = StartRequest { plan, until: UntilRequest::Finished, ..Default::default() };
         self.rebalancing.start(request).await.map(drop)
     }
 

@@ -19,8 +19,9 @@ const CHANGES_MAX: usize = 4_096;
 const BYTES_MAX: usize = 8 << 20;
 /// The kinds of records that only describe what was observed. Writing the copy for them would be
 /// wasted, or would itself change what they observe.
-const OBSERVATIONS: [&str; 12] = [
+const OBSERVATIONS: [&str; 13] = [
     "alarm",
+    "binlog-incident",
     "disk-use",
     "distant-replicas",
     "import-rehearsal",

@@ -156,7 +156,10 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
         if !asks {
             show::plan(&started.plan, output)?;
         }
-        println!("job {} started", job.id);
+        match job.moves.is_empty() && !job.is_over {
+            true => println!("job {} is queued: it waits for {}", job.id, job.waits_for),
+            false => println!("job {} started", job.id),
+        }
     }
     watch(&api, job.id, arguments.wait.after(begun), output).await
 }

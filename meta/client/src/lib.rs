@@ -6,6 +6,7 @@
 //! [`MetaClient::catalog`] never blocks or fails. Calls that need the service time out with an
 //! error that names the operation and the endpoints.
 
+pub mod binlog_incident;
 mod caller;
 mod client;
 pub mod codec;

@@ -248,6 +248,26 @@ pub struct JobTotals {
     pub pause_ms: Option<u64>,
 }
 
+impl JobState {
+    /// Whether the job makes no progress until an operator acts.
+    pub fn needs_operator(&self) -> bool {
+        matches!(
+            (self.phase, self.wish),
+            (JobPhase::Failed, _)
+                | (_, DesiredState::Pause)
+                | (JobPhase::Ready, DesiredState::GoOn(StopPoint::Ready))
+                | (JobPhase::Watching, DesiredState::GoOn(_))
+        )
+    }
+}
+
+impl crate::catalog::Catalog {
+    /// Whether a job exists and makes progress by itself, so that others can wait for it.
+    pub fn is_job_running(&self, id: JobId) -> bool {
+        self.jobs.get(&id).is_some_and(|it| !it.state.phase.is_over() && !it.state.needs_operator())
+    }
+}
+
 /// The phase of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JobPhase {

@@ -139,5 +139,14 @@ async fn a_replica_gets_every_write_and_schema_change_once() -> Result<()> {
         ensure!(error.contains("copy d.renamed from the cluster: it was restored"), "{error}");
         Ok(())
     })
+    .await?;
+    wait::until("the incident raises an alarm", Duration::from_secs(60), || async {
+        let alarms = json(&cluster, &["alarm", "list"]).await?.to_string();
+        ensure!(
+            alarms.contains("binlog_incident") && alarms.contains("copy d.renamed"),
+            "{alarms}"
+        );
+        Ok(())
+    })
     .await
 }

@@ -6,6 +6,7 @@ mod batches;
 mod changing_keys;
 mod collations;
 mod compute_nodes;
+mod conflicts;
 mod encrypted;
 mod generated_key;
 mod growing;

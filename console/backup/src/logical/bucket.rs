@@ -196,6 +196,22 @@ impl Bucket {
         self.run_request("remove", id, asked).await
     }
 
+    /// Deletes the files of a backup whose names start with `prefix`.
+    pub(super) async fn remove_files(&self, id: &str, prefix: &str) -> Result<(), OperationError> {
+        let (store, folder, prefix) = (self.store.clone(), self.path(id, ""), prefix.to_owned());
+        let asked = async move {
+            let all: Vec<ObjectPath> =
+                store.list(Some(&folder)).map_ok(|object| object.location).try_collect().await?;
+            for path in
+                all.iter().filter(|it| it.filename().is_some_and(|it| it.starts_with(&prefix)))
+            {
+                store.delete(path).await?;
+            }
+            Ok(())
+        };
+        self.run_request("remove", id, asked).await
+    }
+
     /// Deletes a backup in the background, for callers that cannot await.
     pub(super) fn remove_later(&self, id: &str, first: &str) {
         let (bucket, id, first) = (self.clone(), id.to_owned(), first.to_owned());

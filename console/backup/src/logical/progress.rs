@@ -50,6 +50,11 @@ impl Progress {
         self.given_up.store(true, Relaxed);
     }
 
+    /// Lets the workers of another attempt run.
+    pub(super) fn clear_failure(&self) {
+        self.given_up.store(false, Relaxed);
+    }
+
     /// Makes the work fail at its next check.
     pub fn cancel(&self) {
         self.cancelled.store(true, Relaxed);

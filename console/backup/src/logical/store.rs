@@ -252,6 +252,24 @@ impl DraftBackup {
         }
     }
 
+    /// Removes the files whose names start with `prefix`.
+    pub(super) async fn remove_files(&self, prefix: &str) -> Result<(), OperationError> {
+        let folder = match &self.place {
+            StorageLocation::Bucket(bucket) => return bucket.remove_files(&self.id, prefix).await,
+            StorageLocation::Folder(root) => root.join(draft_name(&self.id)),
+        };
+        let remove = || {
+            for entry in fs::read_dir(&folder)? {
+                let entry = entry?;
+                if entry.file_name().to_string_lossy().starts_with(prefix) {
+                    fs::remove_file(entry.path())?;
+                }
+            }
+            Ok(())
+        };
+        remove().map_err(|error: io::Error| failed("clear", &folder, &error))
+    }
+
     /// Writes the manifest and publishes the backup.
     ///
     /// # Errors

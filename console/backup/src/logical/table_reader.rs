@@ -133,8 +133,7 @@ impl TableReader {
         if self.table.columns.iter().all(|old| columns.any(|it| it.name == old.name)) {
             return Ok(());
         }
-        let message =
-            format!("{} was replaced or altered during the backup; run it again", self.name);
+        let message = format!("{} was replaced or altered during the backup", self.name);
         Err(OperationError::precondition("columns", message))
     }
 

@@ -6,6 +6,7 @@ use super::{
     manifest::{DatabaseEntry, FORMAT, Manifest, PartEntry, RuleEntry, TableEntry},
     part::PartWriter,
     progress::Progress,
+    retry::Retry,
     server_settings::{default_collations, hidden_functions, result_settings},
     session::Session,
     slice::{SliceQueue, TableSize},
@@ -32,6 +33,8 @@ use std::{
 
 /// Target uncompressed size of a data file. Files are the unit of parallelism in a restore.
 const PART_BYTES: u64 = 64 << 20;
+/// The start of the names of data files.
+const ROWS_PREFIX: &str = "rows-";
 /// The cluster version from which every process reads backup format 4.
 const EXACT_VERSION: ClusterVersion = ClusterVersion(11);
 
@@ -54,7 +57,7 @@ pub struct BackupOptions {
 }
 
 struct DumpState {
-    draft: DraftBackup,
+    draft: Arc<DraftBackup>,
     tables: Vec<TableReader>,
     meta: Arc<MetaClient>,
     slices: SliceQueue,
@@ -65,15 +68,45 @@ struct DumpState {
     progress: Arc<Progress>,
 }
 
-/// Takes a backup. A failed backup leaves no files.
+/// Takes a backup, and starts again if a schema change or a cutover invalidates its snapshot. A
+/// failed backup leaves no files.
 ///
 /// # Errors
-/// A database does not exist, a shard or the disk fails, or the schema changes concurrently.
+/// A database does not exist, a shard or the disk fails, or the schema changes during every attempt.
 pub async fn take(
     wanted: &BackupOptions,
     progress: &Arc<Progress>,
 ) -> Result<Manifest, OperationError> {
-    let draft = wanted.store.begin(&wanted.id, wanted.recipients.clone()).await?;
+    let draft = Arc::new(wanted.store.begin(&wanted.id, wanted.recipients.clone()).await?);
+    let mut retry = Retry::new(&wanted.source, progress);
+    let (mut manifest, catalog) = loop {
+        match Box::pin(dump(wanted, &draft, progress)).await {
+            Ok(dumped) => break dumped,
+            Err(error) => retry.wait_after(error).await?,
+        }
+        draft.remove_files(ROWS_PREFIX).await?;
+    };
+
+    progress.begin("finalizing backup", 0);
+    let draft = Arc::into_inner(draft).ok_or_else(still_running)?;
+    // A backup made from an archive reads a temporary cluster, whose accounts are meaningless.
+    let is_whole = wanted.databases.is_empty() && wanted.moment_unix_s.is_none();
+    let items = if is_whole { configuration::items(&catalog) } else { Vec::new() };
+    let finish = async move {
+        if !items.is_empty() {
+            manifest.configuration = Some(configuration::write(&draft, &items)?);
+        }
+        draft.finish(&manifest).await.map(|()| manifest)
+    };
+    WorkerPool::start("backup", 1)?.run(finish).await
+}
+
+/// Writes the rows of one snapshot. Returns their manifest, and the catalog at the snapshot.
+async fn dump(
+    wanted: &BackupOptions,
+    draft: &Arc<DraftBackup>,
+    progress: &Arc<Progress>,
+) -> Result<(Manifest, Catalog), OperationError> {
     progress.begin("opening a consistent snapshot", 0);
     let workers = wanted.workers.clamp(1, WORKERS_MAX);
     let crew = WorkerPool::start("backup", workers)?;
@@ -105,7 +138,7 @@ pub async fn take(
     sessions.push(session);
     progress.begin("reading tables", sizes.iter().map(|it| it.rows).sum());
     let work = Arc::new(DumpState {
-        draft,
+        draft: draft.clone(),
         slices: SliceQueue::new(source, tables.iter().zip(sizes)),
         tables,
         meta: source.meta.clone(),
@@ -116,9 +149,7 @@ pub async fn take(
     });
     let all = sessions.into_iter().map(|session| work.clone().run(session));
     crew.all(all).await?;
-    let Some(DumpState { draft, parts, counts, .. }) = Arc::into_inner(work) else {
-        return Err(OperationError::failed("broken", "a backup worker is still running"));
-    };
+    let DumpState { parts, counts, .. } = Arc::into_inner(work).ok_or_else(still_running)?;
     let mut parts = parts.into_inner();
     parts.sort_by(|one, other| one.1.file.cmp(&other.1.file));
     for (table, part) in parts {
@@ -133,17 +164,11 @@ pub async fn take(
             return Err(OperationError::failed("rows", message).hint("run CHECK TABLE on it"));
         }
     }
-    progress.begin("finalizing backup", 0);
-    // A backup made from an archive reads a temporary cluster, whose accounts are meaningless.
-    let is_whole = wanted.databases.is_empty() && wanted.moment_unix_s.is_none();
-    let items = if is_whole { configuration::items(&catalog) } else { Vec::new() };
-    crew.run(async move {
-        if !items.is_empty() {
-            manifest.configuration = Some(configuration::write(&draft, &items)?);
-        }
-        draft.finish(&manifest).await.map(|()| manifest)
-    })
-    .await
+    Ok((manifest, catalog))
+}
+
+fn still_running() -> OperationError {
+    OperationError::failed("broken", "a backup worker is still running")
 }
 
 fn build_manifest(
@@ -266,7 +291,8 @@ impl DumpState {
     fn begin(&self, reading: &TableReader) -> Result<PartWriter, OperationError> {
         let recipients = &self.draft.recipients;
         let sealed = if recipients.is_empty() { "" } else { ".age" };
-        let name = format!("rows-{:06}.sql.zst{sealed}", self.numbers.fetch_add(1, Relaxed));
+        let name =
+            format!("{ROWS_PREFIX}{:06}.sql.zst{sealed}", self.numbers.fetch_add(1, Relaxed));
         let file = self.draft.create(&name)?;
         let part = PartWriter::new(name, file, recipients, reading.file_head());
         part.map_err(|error| disk(&error))

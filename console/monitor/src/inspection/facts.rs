@@ -28,6 +28,8 @@ pub struct Facts {
     pub difference: Option<shardline_meta_client::mismatch::SelfCheckMismatch>,
     /// What the last data check left inconsistent or unchecked, as object and description.
     pub inconsistent_data: Vec<(String, String)>,
+    /// The last incident event of the cluster binlog.
+    pub binlog_incident: Option<shardline_meta_client::binlog_incident::BinlogIncident>,
     /// The last panic of a task.
     pub panic: Option<shardline_meta_client::panic::ReportedPanic>,
     /// Unfinished distributed transactions.

@@ -134,6 +134,11 @@ mod tests {
         layout::check("import-suspended-events", 1, &events);
         let checksums = Walker::json(&[]).layout::<shardline_import::DefinitionChecksums>();
         layout::check("import-definitions", 1, &checksums);
+        let incident =
+            Walker::json(&[]).layout::<shardline_meta_client::binlog_incident::BinlogIncident>();
+        layout::check("binlog-incident", 1, &incident);
+        let queued = Walker::json(&[]).layout::<crate::rebalancing::queue::QueuedJob>();
+        layout::check("queued-job", 1, &queued);
     }
 
     #[test]

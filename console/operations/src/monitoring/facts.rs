@@ -112,6 +112,8 @@ impl Monitoring {
         let overdue = schedules.filter_map(|one| Some((one.schedule.name, one.overdue_s?)));
         facts.overdue_backups = overdue.collect();
         facts.difference = shardline_meta_client::mismatch::SelfCheckMismatch::last(&catalog);
+        facts.binlog_incident =
+            shardline_meta_client::binlog_incident::BinlogIncident::last(&catalog);
         facts.panic = shardline_meta_client::panic::ReportedPanic::last(&catalog);
         facts.audit_problems = self.statistics.audit_problems().await;
         let checked = self.control.data_check().report.unwrap_or_default().objects;

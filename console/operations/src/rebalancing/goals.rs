@@ -68,8 +68,8 @@ impl Rebalancing {
         }
         for job in busy {
             plan.notes.push(format!(
-                "job {} is already moving these tables; overlapping moves will be rejected at \
-                 start",
+                "job {} is already moving these tables; overlapping moves cannot start \
+                 before it has ended",
                 job.0
             ));
         }

@@ -1,7 +1,7 @@
 //! Builds job views. The catalog supplies a job's phase and the driver its progress. If another
 //! process drives the job, progress is read from the tracking tables on the target shards.
 
-use super::{Rebalancing, rebalance};
+use super::{Rebalancing, queue, rebalance};
 use crate::{EventView, JobView, MoveView};
 use shardline_admin::{error::OperationError, server::number};
 use shardline_model::{
@@ -94,6 +94,9 @@ impl Rebalancing {
         }
         let mut view = aggregate_job(job, views, &remembered);
         view.driven_here = driven_here;
+        if let Some(other) = queue::queued_behind(catalog, job.id) {
+            view.waits_for = format!("job {} to end", other.0);
+        }
         if let Some(pace) = self.driver.get().and_then(|driver| driver.pace(job.id)) {
             view.share = Some(pace.share);
             view.clients_p99_ms = pace.felt_ms.map(|(felt, _)| felt);

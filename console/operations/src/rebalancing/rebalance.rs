@@ -1,7 +1,7 @@
 //! Starts and controls jobs. The desired state is written to the catalog, where the job's driver
 //! picks it up.
 
-use super::Rebalancing;
+use super::{Rebalancing, queue};
 use crate::{
     JobVerb, JobView, PlanRequest, StartRequest, StartResult, ThrottleRequest, UntilRequest,
 };
@@ -31,10 +31,11 @@ const INCOMING: &str = "incoming";
 const WAITS_FOR_CUTOVER: &str = " (waits for cutover)";
 
 impl Rebalancing {
-    /// Starts a job from an existing plan, or from a goal that is planned first.
+    /// Starts a job from an existing plan, or from a goal that is planned first. A job with a goal
+    /// is queued behind a running job that it conflicts with.
     ///
     /// # Errors
-    /// The plan is stale, or its moves overlap those of another job.
+    /// The plan is stale, or it conflicts with a job that it cannot wait for.
     pub async fn start(&self, request: StartRequest) -> Result<StartResult, OperationError> {
         let throttle = update_throttle(Throttle::default(), &request.throttle)?;
         let plan = match (request.plan, &request.goal) {
@@ -60,11 +61,15 @@ impl Rebalancing {
             return Ok(StartResult { job: None, table_jobs: Vec::new(), plan });
         }
         let id = self.create(&plan, request.until, throttle).await?;
+        self.begin_or_enqueue(id, &plan, request.goal.as_ref()).await?;
         Ok(StartResult { job: Some(self.job(id.0).await?), table_jobs: Vec::new(), plan })
     }
 
     /// Plans until the result is current; other jobs may finish while sizes are measured.
-    async fn plan_of_now(&self, goal: &PlanRequest) -> Result<RebalancePlan, OperationError> {
+    pub(crate) async fn plan_of_now(
+        &self,
+        goal: &PlanRequest,
+    ) -> Result<RebalancePlan, OperationError> {
         let mut plan = self.plan(goal).await?;
         for _ in 0..PLANS_MAX {
             if plan.is_current(&self.control.catalog()) {
@@ -101,17 +106,33 @@ impl Rebalancing {
         let create =
             Change::CreateJob { kind: JobKind::Partial, summary, created_unix_s: unix_s(), state };
         let id = self.control.propose(create).await?.job;
-        let id = id.ok_or_else(|| OperationError::failed("metadata", "no job id was assigned"))?;
+        id.ok_or_else(|| OperationError::failed("metadata", "no job id was assigned"))
+    }
+
+    async fn begin_or_enqueue(
+        &self,
+        id: JobId,
+        plan: &RebalancePlan,
+        goal: Option<&PlanRequest>,
+    ) -> Result<(), OperationError> {
         let begin = Change::BeginMoves { job: id, moves: plan.new_moves() };
-        if let Err(error) = self.control.propose(begin).await {
-            self.give_up(id, &error.message).await?;
-            return Err(error.hint("run `shardline job list` to check for conflicting jobs"));
+        let Err(mut error) = self.control.propose(begin).await else { return Ok(()) };
+        if let Some(goal) = goal
+            && let Ok(catalog) = self.control.latest_catalog().await
+            && let Some(other) = queue::conflicting_job(&catalog, id, plan)
+            && catalog.is_job_running(other)
+        {
+            match self.enqueue(id, other, goal).await {
+                Ok(()) => return Ok(()),
+                Err(refusal) => error = refusal,
+            }
         }
-        Ok(id)
+        self.give_up(id, &error.message).await?;
+        Err(error.hint("run `shardline job list` to check for conflicting jobs"))
     }
 
     /// Cancels a job whose moves could not be created.
-    async fn give_up(&self, id: JobId, reason: &str) -> Result<(), OperationError> {
+    pub(super) async fn give_up(&self, id: JobId, reason: &str) -> Result<(), OperationError> {
         self.change_job(id, |_, job| {
             let mut reason = reason.to_owned();
             reason.truncate(reason.floor_char_boundary(JOB_TEXT_BYTES_MAX));
@@ -265,6 +286,12 @@ fn apply_verb(catalog: &Catalog, job: &Job, verb: JobVerb) -> Result<JobState, O
     let moves: Vec<MoveState> = catalog.transfers_of(job.id).map(|one| one.state).collect();
     let refuse = |why: String| Err(OperationError::precondition("not_now", why));
     let (id, phase) = (job.id.0, job.state.phase);
+    if let Some(other) = queue::queued_behind(catalog, job.id).filter(|_| verb != JobVerb::Cancel) {
+        return refuse(format!(
+            "job {id} is queued behind job {}: it can only be cancelled",
+            other.0
+        ));
+    }
     let change = catalog.schema_changes.values().find(|one| one.job == job.id);
     let shadow = change.and_then(|one| one.work.shadow.as_ref());
     if verb == JobVerb::Rollback && shadow.is_some_and(|shadow| shadow.reverse.is_none()) {

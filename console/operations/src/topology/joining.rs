@@ -32,6 +32,10 @@ const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum wait for running schema changes. New ones wait meanwhile, by default for up to 50 s.
 const SCHEMA_CHANGE_WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_PERIOD: Duration = Duration::from_millis(50);
+/// Maximum attempts to add a shard while the schema changes.
+const JOINS_MAX: u32 = 3;
+/// The error code of an attempt that a schema change has overtaken.
+const CHANGED_MEANWHILE: &str = "changed_meanwhile";
 /// Timeout for copying the broadcast tables.
 const COPY_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -66,6 +70,19 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
+        let mut attempts = 1;
+        loop {
+            self.control.wait_behind(|it| it.schema_changes.values().next().map(|it| it.job)).await;
+            match Box::pin(self.try_add_shard(request)).await {
+                Err(error) if error.code == CHANGED_MEANWHILE && attempts < JOINS_MAX => {
+                    attempts += 1
+                }
+                added => return added,
+            }
+        }
+    }
+
+    async fn try_add_shard(&self, request: &AddRequest) -> Result<ShardView, OperationError> {
         let known = self.control.catalog().shard_named(&request.name).cloned();
         if let Some(shard) = known.as_ref().filter(|it| !self.control.catalog().is_joining(it.id)) {
             let message = format!("shard {} already exists", shard.name);
@@ -140,6 +157,7 @@ impl Topology {
         }
         let join =
             Change::JoinShard { name: request.name.clone(), primary: primary.clone(), replicas };
+        self.control.wait_until_accepted(&join).await;
         let since = self.control.propose(join).await?.epoch;
         self.control.wait_for_acknowledgement(since).await?;
         // The catalog does not show all DDL since the first copy: it lacks routines and indexes.
@@ -317,7 +335,7 @@ async fn copy(mover: &mut Mover) -> Result<(), MoveError> {
 
 fn schema_changed() -> OperationError {
     let message = "the schema changed while the shard was being added";
-    OperationError::precondition("changed_meanwhile", message)
+    OperationError::precondition(CHANGED_MEANWHILE, message)
 }
 
 /// Drains and stops the change stream under a read lock on the source tables, so that every write

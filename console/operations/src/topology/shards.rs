@@ -166,9 +166,10 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
+        let id = named(&self.control.catalog(), name)?.id;
+        self.control.wait_until_accepted(&Change::RemoveShard { id }).await;
         self.check_removable(name).await?;
         let view = self.shard(name).await?;
-        let id = ShardId(view.id);
         let catalog = self.control.catalog();
         if !catalog.is_joining(id) {
             self.control.release_from_binlog(id).await?;
@@ -178,6 +179,7 @@ impl Topology {
             // Prevents a restart after a crash from adding the shard again.
             local.set_in_catalog(&view.name, false).await?;
         }
+        self.control.wait_until_accepted(&Change::RemoveShard { id }).await;
         let epoch = match self.control.propose(Change::RemoveShard { id }).await {
             Ok(applied) => applied.epoch,
             Err(error) => {

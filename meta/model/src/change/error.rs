@@ -364,3 +364,16 @@ fn shown_handover(now: Option<Handover>) -> String {
 fn shown_barrier(barrier: Option<Barrier>) -> String {
     barrier.map_or_else(|| "gone".to_owned(), |barrier| barrier.to_string())
 }
+
+impl ChangeError {
+    /// The job that is in the way, if the change may succeed once that has ended.
+    pub fn blocking_job(&self) -> Option<JobId> {
+        match self {
+            Self::MovesOverlap { job, .. }
+            | Self::TableMoves { job, .. }
+            | Self::SchemaChanges { job }
+            | Self::BroadcastReshardActive { job } => Some(*job),
+            _ => None,
+        }
+    }
+}

@@ -20,6 +20,7 @@ use crate::{
 };
 use futures_util::future::{select_all, try_join_all};
 use shardline_base::unix_s;
+use shardline_meta_client::binlog_incident::BinlogIncident;
 use shardline_model::{
     binlog::BinlogSettings,
     catalog::Catalog,
@@ -215,7 +216,12 @@ impl Merger {
         }
         while let Some((timestamp, output)) = self.order.next(catalog) {
             match output {
-                Output::Action(action) => self.writer.action(timestamp, action)?,
+                Output::Action(action) => {
+                    if let (Action::Incident(message), Some(_)) = (&action, self.writer.tail) {
+                        report_incident(&self.binlog, message).await?;
+                    }
+                    self.writer.action(timestamp, action)?;
+                }
                 Output::Transaction(parts) => {
                     let changes = combine(parts, catalog)
                         .map_err(|error| CdcError::Invalid(error.to_string()))?;
@@ -275,6 +281,14 @@ impl Merger {
         }
         Ok(false)
     }
+}
+
+/// Raises the alarm. This precedes the event, so that a crash cannot leave an event without one.
+async fn report_incident(binlog: &ClusterBinlog, message: &str) -> Result<(), CdcError> {
+    let incident = BinlogIncident { unix_s: unix_s(), message: message.to_owned() };
+    let change = incident.put(&binlog.meta.catalog());
+    let failed = |error| CdcError::Unavailable(format!("cannot record an incident event: {error}"));
+    binlog.meta.propose(change).await.map(drop).map_err(failed)
 }
 
 /// Marks the start of the binlog, once every proxy reports its schema changes and runs cascades itself.

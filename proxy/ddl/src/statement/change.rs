@@ -16,16 +16,8 @@ use crate::{
 use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{ProposeError, RejectionKind};
 use shardline_model::{
-    binlog::Logged,
-    catalog::Catalog,
-    change::Change,
-    details::DetailsChange,
-    er,
-    id::JobId,
-    moves::DesiredState,
-    schema::ApplyDetection,
-    table_definition::{ColocateWith, TableSharding},
-    version::Requires,
+    binlog::Logged, catalog::Catalog, change::Change, details::DetailsChange, er,
+    moves::DesiredState, schema::ApplyDetection, table_definition::ColocateWith, version::Requires,
 };
 use shardline_results::diagnostics::Level;
 use shardline_router::{
@@ -263,7 +255,7 @@ async fn colocate(
             }
             _ => return Ok(()),
         };
-        return reshard(
+        return reshard::reshard(
             session,
             reshard::ReshardSpec { table, sharding: &sharding, wait: reshard::Wait::Interruptibly },
         )
@@ -418,39 +410,6 @@ async fn drop_table(
             return Ok(());
         }
     }
-}
-
-/// Starts the job that reshards a table.
-pub async fn reshard(
-    session: &mut impl DdlSession,
-    wanted: super::reshard::ReshardSpec<'_>,
-) -> Result<(), Failure> {
-    let cluster = session.exec().cluster().clone();
-    let declared = reshard::validate(session.exec_mut(), wanted).await?;
-    if let TableSharding::Single { shard } = declared
-        && Box::pin(super::sequence::relocate(&cluster, wanted.table, shard)).await?
-    {
-        return Ok(());
-    }
-    let prepared = reshard_keys::prepare(
-        &cluster,
-        wanted.table,
-        &declared,
-        session.exec().state().variable("time_zone"),
-    );
-    Box::pin(prepared).await?;
-    let (at_rest, catalog) = session.exec_mut().begin_schema_change(&cluster).await?;
-    let check = catalog.check_table_not_moving(&wanted.table.database, &wanted.table.table);
-    check.map_err(|error| SqlError::table_moves(error.to_string()))?;
-    let job: JobId = reshard::begin_reshard(&cluster.meta, &catalog, wanted, declared).await?;
-    // The job waits until all older catalog snapshots are released.
-    drop::<(_, std::sync::Arc<Catalog>)>((at_rest, catalog));
-    match wanted.wait {
-        reshard::Wait::No => reshard::note_job(session.exec_mut(), job, "resharding"),
-        wait => reshard::wait_for_reshard(session.exec_mut(), job, wait).await?,
-    }
-    session.exec().registration().kill.rearm();
-    Ok(())
 }
 
 /// Returns the deadline for waiting behind other schema changes.

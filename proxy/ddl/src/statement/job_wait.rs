@@ -29,8 +29,7 @@ pub async fn wait_behind(
         loop {
             let catalog = meta.catalog();
             let Some(job) = blocker(&catalog) else { return true };
-            let stands = [JobPhase::Ready, JobPhase::Watching, JobPhase::Paused, JobPhase::Failed];
-            if catalog.jobs.get(&job).is_none_or(|job| !stands.contains(&job.state.phase)) {
+            if catalog.jobs.get(&job).is_none_or(|job| !job.state.needs_operator()) {
                 advanced = Instant::now();
             }
             drop(catalog);

@@ -2,8 +2,8 @@
 //! it. For a small table the statement waits until the job finishes. A larger table needs ASYNC,
 //! and its job can be rolled back until an operator finishes it.
 
-use super::{check_database, dry_run, sharding};
-use crate::{DdlExecutor, shard::definition::texts, spec::full_name, statement};
+use super::{check_database, dry_run, job_wait, sharding};
+use crate::{DdlExecutor, DdlSession, shard::definition::texts, spec::full_name, statement};
 use shardline_error::{SqlError, failure::Failure};
 use shardline_meta_client::{MetaClient, ProposeError, RejectionKind};
 use shardline_model::{
@@ -58,6 +58,62 @@ pub enum Wait {
     ToEnd,
 }
 
+/// Reshards a table, after the running job that moves or alters it.
+pub async fn reshard(
+    session: &mut impl DdlSession,
+    wanted: ReshardSpec<'_>,
+) -> Result<(), Failure> {
+    let deadline = super::change::schema_deadline(session.exec());
+    let blocker = |catalog: &Catalog| running_job_on(catalog, wanted.table);
+    let started = loop {
+        let is_in_time = blocker(&session.exec().catalog()).is_none()
+            || job_wait::wait_behind(session.exec_mut(), deadline, blocker).await?;
+        match Box::pin(start(session, wanted)).await {
+            // Another job was faster.
+            Err(Failure::Sql(error))
+                if is_in_time
+                    && error.number != SqlError::interrupted().number
+                    && blocker(&session.exec().catalog()).is_some() => {}
+            started => break started?,
+        }
+    };
+    let Some(job) = started else { return Ok(()) };
+    match wanted.wait {
+        Wait::No => note_job(session.exec_mut(), job, "resharding"),
+        wait => wait_for_reshard(session.exec_mut(), job, wait).await?,
+    }
+    session.exec().registration().kill.rearm();
+    Ok(())
+}
+
+fn running_job_on(catalog: &Catalog, name: &TableName) -> Option<JobId> {
+    let table = catalog.table(&name.database, &name.table)?;
+    let moving = catalog.check_table_not_moving(&name.database, &name.table).err();
+    let altering = catalog.schema_changes.values().find(|it| it.tables.contains(&table.id));
+    let job = moving.and_then(|it| it.blocking_job()).or(altering.map(|it| it.job))?;
+    catalog.is_job_running(job).then_some(job)
+}
+
+/// Starts the job. A sequence moves at once, without one.
+async fn start(
+    session: &mut impl DdlSession,
+    wanted: ReshardSpec<'_>,
+) -> Result<Option<JobId>, Failure> {
+    let cluster = session.exec().cluster().clone();
+    let declared = validate(session.exec_mut(), wanted).await?;
+    if let TableSharding::Single { shard } = declared
+        && Box::pin(super::sequence::relocate(&cluster, wanted.table, shard)).await?
+    {
+        return Ok(None);
+    }
+    let time_zone = session.exec().state().variable("time_zone");
+    Box::pin(super::reshard_keys::prepare(&cluster, wanted.table, &declared, time_zone)).await?;
+    let (_at_rest, catalog) = session.exec_mut().begin_schema_change(&cluster).await?;
+    let check = catalog.check_table_not_moving(&wanted.table.database, &wanted.table.table);
+    check.map_err(|error| SqlError::table_moves(error.to_string()))?;
+    Ok(Some(begin_reshard(&cluster.meta, &catalog, wanted, declared).await?))
+}
+
 /// Checks a request before anything changes, and returns the new distribution.
 pub(super) async fn validate(
     exec: &mut impl DdlExecutor,
@@ -87,7 +143,7 @@ pub(super) async fn validate(
 }
 
 /// Creates the reshard job. No rows have moved when this returns.
-pub(super) async fn begin_reshard(
+async fn begin_reshard(
     meta: &MetaClient,
     catalog: &Catalog,
     wanted: ReshardSpec<'_>,
@@ -137,7 +193,7 @@ async fn check_small(
 }
 
 /// Waits until the job ends. The caller must hold no catalog snapshot.
-pub(super) async fn wait_for_reshard(
+async fn wait_for_reshard(
     exec: &mut impl DdlExecutor,
     job: JobId,
     wait: Wait,
@@ -145,10 +201,10 @@ pub(super) async fn wait_for_reshard(
     let meta = exec.cluster().meta.clone();
     let cancel = async {
         if wait == Wait::Interruptibly {
-            super::job_wait::cancel_before_cutover(&meta, job).await;
+            job_wait::cancel_before_cutover(&meta, job).await;
         }
     };
-    match super::job_wait::await_outcome(exec, ended(&meta, job), cancel).await? {
+    match job_wait::await_outcome(exec, ended(&meta, job), cancel).await? {
         Some((JobPhase::Cancelled, _)) => Err(SqlError::interrupted().into()),
         Some((JobPhase::Finished, _)) => Ok(()),
         Some((JobPhase::Failed, reason)) => {

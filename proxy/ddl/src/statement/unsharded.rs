@@ -72,6 +72,6 @@ async fn distribute(
     deadline: Instant,
     wait: Wait,
 ) -> Result<(), Failure> {
-    super::change::reshard(session, ReshardSpec { table, sharding, wait }).await?;
+    super::reshard::reshard(session, ReshardSpec { table, sharding, wait }).await?;
     Box::pin(super::global_index::drop_needless_indexes(session, table, deadline)).await
 }

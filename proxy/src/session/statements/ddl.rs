@@ -101,7 +101,7 @@ impl Session {
             DdlKind::Reshard { table, sharding, background, commented } => {
                 let wait =
                     if *background { reshard::Wait::No } else { reshard::Wait::Interruptibly };
-                change::reshard(self, reshard::ReshardSpec { table, sharding, wait }).await?;
+                reshard::reshard(self, reshard::ReshardSpec { table, sharding, wait }).await?;
                 if !background {
                     global_index::drop_needless_indexes(self, table, deadline).await?;
                 }

@@ -42,6 +42,13 @@ pub(super) fn mismatches(facts: &Facts, limit: u64) -> Vec<Signal> {
     recent.map(|one| Signal::new("statements", &one.evidence)).collect()
 }
 
+/// An incident event in the cluster binlog within the last `limit` hours.
+pub(super) fn binlog_incidents(facts: &Facts, limit: u64) -> Vec<Signal> {
+    let incidents = facts.binlog_incident.iter();
+    let recent = incidents.filter(|it| facts.now_unix_s.saturating_sub(it.unix_s) / 3_600 < limit);
+    recent.map(|it| Signal::new("binlog", &it.message)).collect()
+}
+
 /// A panic within the last `limit` minutes.
 pub(super) fn panics(facts: &Facts, limit: u64) -> Vec<Signal> {
     let recent =
