@@ -38,11 +38,15 @@ impl Scan {
                 && !it.reads(&target.table, false)
                 && it.follows_key_order(Some(&target.table))
         })?;
-        Some(Self {
-            table: target.table.id,
-            alias: target.alias.clone(),
-            condition: query.condition()?,
-        })
+        let condition = query.condition()?;
+
+        // Without LIMIT or a range of the primary key, a server sorts the rows and tests none again.
+        let table = &*target.table;
+        let read =
+            columns_read(&condition, (table, target.alias.as_deref().unwrap_or(&table.name)), mode);
+        let reads_key = positions(table, table.primary_key()).iter().any(|it| read.contains(it));
+        let sorts = change.is_ordered() && query.clause("LIMIT").is_empty() && !reads_key;
+        (!sorts).then(|| Self { table: table.id, alias: target.alias.clone(), condition })
     }
 }
 

@@ -67,8 +67,15 @@ impl<H: Host> Run<'_, H> {
             self.check_values(info, new, &columns).await?;
         }
         for at in fired? {
+            // A statement without the trigger would reject the NULL that this replaces.
+            let replaces_null = !info.table.columns[at].nullable
+                && assignments.iter().any(|it| it.0 == at && it.1.value == Some(Value::Null));
+            if replaces_null {
+                let columns = Vec::from_iter(assignments.iter().map(|it| it.0));
+                self.assign(info, alias, old, &mut assignments, &columns).await?;
+            }
             // This mode allows only one assignment to a column.
-            assignments.retain(|it| !mode.simultaneous_assignment || it.0 != at);
+            assignments.retain(|it| !(mode.simultaneous_assignment || replaces_null) || it.0 != at);
             assignments.push((at, wanted[at].clone().unwrap_or(Value::Null).into()));
         }
         let keys = self.unique_keys(info).into_iter().flatten().map(|part| part.0);

@@ -8,6 +8,7 @@ use crate::{
     row::{Row, TableInfo, key_of},
     sql::{Expression, with_new_row},
 };
+use shardline_error::SqlError;
 use shardline_model::{catalog::Table, details::RowEvent, er};
 use shardline_programs::value::{DataType, TypedValue};
 use shardline_router::{
@@ -158,20 +159,12 @@ impl<H: Host> Run<'_, H> {
     ) -> Result<bool, H::Failure> {
         let mut row = row.clone();
         self.omit_server_ids(info, std::slice::from_mut(&mut row));
-        self.host.savepoint()?;
-        let tried =
-            self.host.write(&insert_sql(info, false, false, std::slice::from_ref(&row))).await;
-        let error = match tried {
-            // The row belongs on another shard than its duplicate.
-            Ok(_) if self.host.can_roll_back(&info.table).await => None,
-            Ok(outcome) => {
-                let written = self.inserted_row(info, &row, &outcome).await?;
-                self.delete_locked(info, &[&written]).await?;
-                None
-            }
-            Err(failure) => Some(H::error_of(&failure).cloned().ok_or(failure)?),
-        };
-        self.host.end_savepoint(true).await?;
+        let mut error = self.try_insert(info, &row, false).await?;
+        // A value that IGNORE adjusts must not hide a failed check.
+        let is_adjusted = |it: &SqlError| it.number != er::DUP_ENTRY && !is_failed_check(it);
+        if self.ignores && error.as_ref().is_some_and(|it| is_adjusted(it) && is_about_row(it)) {
+            error = self.try_insert(info, &row, true).await?;
+        }
 
         let Some(error) = error.filter(|it| it.number != er::DUP_ENTRY) else { return Ok(true) };
         if is_failed_check(&error) {
@@ -182,6 +175,33 @@ impl<H: Host> Run<'_, H> {
             return Ok(false);
         }
         if self.ignores && is_about_row(&error) { Ok(true) } else { Err(error.into()) }
+    }
+
+    /// Inserts a row and undoes that. Returns the error, or with `ignores` the warning of a failed check.
+    async fn try_insert(
+        &mut self,
+        info: &TableInfo,
+        row: &NewRow,
+        ignores: bool,
+    ) -> Result<Option<SqlError>, H::Failure> {
+        self.host.savepoint()?;
+        let tried =
+            self.host.write(&insert_sql(info, false, ignores, std::slice::from_ref(row))).await;
+        let error = match tried {
+            Ok(outcome) if outcome.affected == 0 => {
+                outcome.warnings.into_iter().find(is_failed_check)
+            }
+            // The row belongs on another shard than its duplicate.
+            Ok(_) if self.host.can_roll_back(&info.table).await => None,
+            Ok(outcome) => {
+                let written = self.inserted_row(info, row, &outcome).await?;
+                self.delete_locked(info, &[&written]).await?;
+                None
+            }
+            Err(failure) => Some(H::error_of(&failure).cloned().ok_or(failure)?),
+        };
+        self.host.end_savepoint(true).await?;
+        Ok(error)
     }
 
     /// Returns SQL that reads like `VALUES(column)`. `target` is the column that gets just this value.

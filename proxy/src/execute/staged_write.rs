@@ -196,6 +196,7 @@ impl Executor {
         let run = SingleRun { shard: scratch.shard(), outgoing, held: true, ..*run };
         let numbered = self.reserve_ids(scratch, plan, &run).await?;
         applying.placeholders = Placeholders::of(plan, numbered.as_ref());
+        scratch.reopen_targets(plan);
         // Only temporary tables may be written, apart from a sequence.
         let access = if plan.compute.stays_home { "READ WRITE" } else { "READ ONLY" };
         scratch.defer_transaction(&self.staging_state()?, access)?;

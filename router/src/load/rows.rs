@@ -2,7 +2,10 @@
 
 use super::{Line, Value};
 use data_encoding::HEXLOWER;
-use shardline_model::catalog::{Column, Table};
+use shardline_model::{
+    catalog::{Column, Table},
+    details::RowEvent,
+};
 
 /// Converts lines to the rows of an INSERT.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +56,9 @@ impl LoadedColumn {
             () if is_binary || (column.collation.is_some() && name != "json") => "x''",
             () => "NULL",
         };
-        // For NULL, an INSERT would store the first member.
-        let null = if name == "enum" && !column.nullable { "0" } else { "NULL" };
+        // For NULL, an INSERT would store the first member, unless a trigger gets to see it.
+        let fires = table.triggers().iter().any(|it| it.is_before && it.event == RowEvent::Insert);
+        let null = if name == "enum" && !column.nullable && !fires { "0" } else { "NULL" };
         Self { is_binary, null: null.to_owned(), missing: missing.to_owned() }
     }
 }

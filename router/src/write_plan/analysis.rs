@@ -252,8 +252,9 @@ impl<'c> Analysis<'c> {
             && body.tables.iter().all(is_local);
         self.effects.fires_in_proxy |= !is_native;
         self.effects.reads_in_triggers |= is_native && !body.tables.is_empty();
+        // A staged row has met the table's constraints before a BEFORE trigger could see or repair it.
         self.effects.cannot_be_staged |=
-            !body.is_row_only() || !assigned.is_empty() && !table.foreign_keys().is_empty();
+            !body.is_row_only() || (trigger.is_before && trigger.event != RowEvent::Delete);
         // The statement's text then does not show which keys it takes or frees.
         let mut keys = table.unique_keys.iter().flat_map(|key| positions(table, &key.columns));
         if table.sharding().is_none() && keys.any(|at| assigned.contains(&at)) {

@@ -375,3 +375,20 @@ async fn lines_that_become_inserts_store_what_one_server_stores() -> Result<()> 
     assert_eq!(results[1], results[0]);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trigger_sees_null_for_an_enum_column() -> Result<()> {
+    let (_database, mut client) = start().await?;
+    let statements = [
+        "CREATE TABLE t (id INT PRIMARY KEY, state ENUM('new', 'done') NOT NULL, u INT UNIQUE) SHARD BY HASH (id)",
+        "CREATE TRIGGER fill BEFORE INSERT ON t FOR EACH ROW SET NEW.state = IFNULL(NEW.state, 'done')",
+    ];
+    sql::run(&mut client, &statements).await?;
+    offer(&mut client, "1\t\\N\n2\tnew\n");
+    client.query_drop("LOAD DATA LOCAL INFILE 'a' INTO TABLE t (id, state)").await?;
+    assert_eq!(
+        sql::rows(&mut client, "SELECT state FROM t ORDER BY id").await?,
+        [["done"], ["new"]]
+    );
+    Ok(())
+}

@@ -21,7 +21,7 @@ use shardline_router::{
     compute::definition,
     expand::with_plain_strings,
     lexer::SqlMode,
-    plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, TableName},
+    plan::{Compute, Fetch, KeyedColumn, MergedGroupsTable, StagedWrite, TableName},
 };
 use shardline_syntax::ddl::ShownTable;
 use std::{collections::BTreeMap, sync::Arc};
@@ -38,8 +38,6 @@ impl ComputeConnection {
             self.sync().await?;
             self.create_table(fetch, many).await?;
             self.tables.add(full, signature);
-        } else if *locked {
-            self.reopen(&fetch.table);
         }
         Ok(())
     }
@@ -237,9 +235,16 @@ impl ComputeConnection {
         Ok(())
     }
 
-    /// Makes MariaDB reopen a temporary table by referencing it twice. After ALTER TABLE, computed
-    /// defaults and ON UPDATE do not apply until the table is reopened.
-    pub(in crate::execute) fn reopen(&mut self, table: &TableName) {
+    /// Makes the next statement apply computed defaults and ON UPDATE to the tables that it writes.
+    pub(in crate::execute) fn reopen_targets(&mut self, plan: &StagedWrite) {
+        for target in plan.outcomes.iter().filter(|it| it.index.is_none()) {
+            self.reopen(&target.table);
+        }
+    }
+
+    /// Makes MariaDB open a temporary table again, by referencing it twice. The handle that ALTER TABLE
+    /// leaves applies neither computed defaults nor ON UPDATE, and other DDL may close the newer one.
+    fn reopen(&mut self, table: &TableName) {
         if !self.reads_once() {
             let name = full_name(table);
             self.defer(&format!("DO EXISTS (SELECT 1 FROM {name} a, {name} b WHERE FALSE)"));

@@ -116,7 +116,6 @@ impl Executor {
         let (database, table) = (&outcome.table.database, &outcome.table.table);
         let name = quote_qualified(database, table);
         scratch.defer(&format!("ALTER TABLE {name} AUTO_INCREMENT={}", range.start));
-        scratch.reopen(&outcome.table);
         Ok(Some(range))
     }
 
@@ -152,6 +151,7 @@ impl Executor {
             .into());
         }
         let state = self.staging_state()?;
+        scratch.reopen_targets(plan);
         scratch.defer_transaction(&state, "READ ONLY")?;
         let may_be_explicit = ids.source != IdSource::Sequence;
         if may_be_explicit {

@@ -84,3 +84,9 @@ INSERT INTO numbered SET id = NULL, copy = id;
 INSERT INTO numbered VALUES (0, id + 1), (DEFAULT, id + 2);
 INSERT INTO numbered_child SET id = NULL, copy = id, parent = 2;
 SELECT copy FROM numbered UNION ALL SELECT copy FROM numbered_child ORDER BY copy;
+
+-- A sorted DELETE does not test a row again after SET NULL has changed it.
+CREATE TABLE sorted (id INT PRIMARY KEY, ref INT, FOREIGN KEY (ref) REFERENCES sorted (id) ON DELETE SET NULL) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO sorted VALUES (1, NULL), (2, 1), (3, 2), (4, 3), (5, 1);
+DELETE FROM sorted WHERE ref IS NOT NULL ORDER BY id;
+SELECT * FROM sorted ORDER BY id;

@@ -68,3 +68,25 @@ SELECT y, b + 0 FROM target WHERE id = 20;
 CREATE PROCEDURE rounding(OUT notes INT) BEGIN DECLARE v DECIMAL(6,2); DECLARE CONTINUE HANDLER FOR SQLWARNING SET notes = notes + 1; SET notes = 0; INSERT INTO amount (id, n) VALUES (60, 1.234); SET v = 1.230; SET notes = notes * 10; SET v = v / 7; SELECT n * 0.111 INTO v FROM amount WHERE id = 60; DROP TEMPORARY TABLE IF EXISTS absent; END;
 CALL rounding(@notes);
 SELECT @notes;
+
+-- A BEFORE trigger sees and repairs a row before NOT NULL and CHECK apply to it.
+CREATE TABLE raw (id INT PRIMARY KEY, v INT) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO raw VALUES (1, NULL), (2, 7), (3, -1);
+CREATE TABLE repaired (id INT PRIMARY KEY, v INT NOT NULL, w INT, CHECK (v >= 0)) /*!999999 SHARD BY HASH (id) */;
+CREATE TRIGGER repair_new BEFORE INSERT ON repaired FOR EACH ROW SET NEW.v = ABS(IFNULL(NEW.v, 5));
+CREATE TRIGGER repair_old BEFORE UPDATE ON repaired FOR EACH ROW SET NEW.v = IFNULL(NEW.v, OLD.v);
+INSERT INTO repaired (id, v) SELECT id + 10, v FROM raw;
+UPDATE repaired SET v = NULL, w = id, id = id + 10 WHERE id = 11;
+SELECT * FROM repaired ORDER BY id;
+
+-- The first staged write of a table applies ON UPDATE and computed defaults.
+CREATE TABLE stamped (id INT PRIMARY KEY, code VARCHAR(9) UNIQUE, v INT, changed DATETIME DEFAULT '2020-01-01' ON UPDATE CURRENT_TIMESTAMP, created DATETIME DEFAULT CURRENT_TIMESTAMP, CHECK (v >= 0)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO stamped (id, code, v) VALUES (1, 'a', 1);
+INSERT IGNORE INTO stamped (id, v) VALUES (1, 5), (2, 5) ON DUPLICATE KEY UPDATE v = VALUES(v);
+SELECT id, v, changed > '2020-01-01', created IS NULL FROM stamped ORDER BY id;
+
+-- A truncated value does not hide a failed check.
+CREATE TABLE checked (id INT PRIMARY KEY, raw INT, memo VARCHAR(3), v INT, CHECK (v >= 0), FOREIGN KEY (raw) REFERENCES raw (id)) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO checked VALUES (1, 1, '', 100), (2, 1, '', 100);
+INSERT IGNORE INTO checked SELECT id, 9, 'too long', -7 FROM raw ON DUPLICATE KEY UPDATE checked.v = checked.v + VALUES(v);
+SELECT id, v FROM checked ORDER BY id;
