@@ -7,6 +7,7 @@
 mod analysis;
 pub mod appends;
 pub mod batching;
+mod cascade_reads;
 mod changed_state;
 pub mod effects;
 mod explain;
@@ -159,7 +160,7 @@ impl WritePlan {
             || Pieces::of(sql, view.sql_mode).is_ok_and(|it| functions::reads_clock(&it));
         plan.changed_state = ChangedState::of(&plan, &statement, sql, view, catalog);
         if plan.changed_state.is_some() {
-            plan.ordering.get_or_insert(Ordering::StoredFunction);
+            plan.ordering.get_or_insert(Ordering::EarlierRows);
         }
         Some(plan)
     }

@@ -253,9 +253,26 @@ impl<'q> Clauses<'q> {
                 subquery = at..at + parenthesized(&self.tokens, at);
             }
             let is_reference = subquery.contains(&at) || (anywhere && self.tables().contains(&at));
-            is_reference
-                && !self.is(at + 1, TokenKind::Dot)
-                && self.tokens.identifier(at).is_some_and(|it| it == table.name)
+            is_reference && self.may_name(at, table)
+        })
+    }
+
+    /// Whether a token may name a table, and not a column with the same name.
+    fn may_name(&self, at: usize, table: &Table) -> bool {
+        let is = |at: usize, name: &str| self.tokens.identifier(at).is_some_and(|it| it == name);
+        let is_qualified = self.is(at.wrapping_sub(1), TokenKind::Dot);
+        if !is(at, &table.name)
+            || self.is(at + 1, TokenKind::Dot)
+            || (is_qualified && !is(at.wrapping_sub(2), &table.database))
+        {
+            return false;
+        }
+        let start = if is_qualified { at - 2 } else { at };
+        (0..start).rfind(|it| !self.is(*it, TokenKind::LeftParen)).is_some_and(|before| {
+            self.is(before, TokenKind::Comma)
+                || self
+                    .tokens
+                    .is_any_keyword(before, &["FROM", "JOIN", "STRAIGHT_JOIN", "OJ", "TABLE"])
         })
     }
 }

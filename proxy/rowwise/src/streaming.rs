@@ -273,7 +273,9 @@ impl<H: Host> Run<'_, H> {
         source: &SourceColumns<'_>,
     ) -> Result<Timing, H::Failure> {
         let tokens = &query.tokens;
-        if conjunct.clone().any(|at| query.is(at, TokenKind::Assign)) {
+        let changes =
+            |at| query.is(at, TokenKind::Assign) || state.is_affected_subquery(tokens, at);
+        if conjunct.clone().any(changes) {
             return Ok(Timing::InTurn);
         }
         for at in conjunct.clone() {

@@ -31,6 +31,8 @@ pub enum Ordering {
     SideEffects,
     /// A value comes from a stored function, which may read what earlier rows' triggers wrote.
     StoredFunction,
+    /// A subquery or a condition uses what the earlier rows change.
+    EarlierRows,
     /// A row's generated columns may be from another time zone.
     GeneratedValues,
     /// One row may take the key that another gives up.

@@ -1,7 +1,7 @@
 //! The tables and variables that a write changes for each row, and that its own expressions may use.
 //! `INSERT .. SELECT balance()` sees what the triggers of its earlier rows have done to that balance.
 
-use super::{TableChange, WritePlan};
+use super::{TableChange, WritePlan, cascade_reads::CascadeReads};
 use crate::{
     call_dependencies::{self, CallDependencies},
     lexer::{Lexer, TokenKind, Tokens},
@@ -26,6 +26,7 @@ pub struct ChangedState {
     variables: BTreeSet<String>,
     /// Whether a trigger may call a procedure, which can change anything.
     is_incomplete: bool,
+    cascades: Option<CascadeReads>,
 }
 
 impl ChangedState {
@@ -41,6 +42,7 @@ impl ChangedState {
             database: view.database.map(str::to_owned),
             tables: plan.tables.iter().filter(|it| it.1.is_written).map(|it| *it.0).collect(),
             columns: assigned_columns(&plan.changes),
+            cascades: CascadeReads::of(statement, &plan.changes),
             ..Self::default()
         };
         // If the rows may pass in batches, nothing assigns a variable.
@@ -70,8 +72,14 @@ impl ChangedState {
         let is_used = |at: usize| {
             state.may_change_variable(&tokens, at)
                 || state.affected_function(&tokens, at, catalog).is_some()
+                || state.is_affected_subquery(&tokens, at)
         };
         (0..tokens.len()).any(is_used).then_some(state)
+    }
+
+    /// Whether a subquery starts at the token `at` that may see the referential actions of earlier rows.
+    pub fn is_affected_subquery(&self, tokens: &Tokens<'_>, at: usize) -> bool {
+        self.cascades.as_ref().is_some_and(|it| it.is_affected(tokens, at))
     }
 
     /// Whether the token at `at` is a user variable that may change.

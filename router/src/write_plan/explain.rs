@@ -35,6 +35,7 @@ impl Display for Ordering {
             Self::NoPrimaryKey => "the table has no primary key",
             Self::SideEffects => "an expression has side effects",
             Self::StoredFunction => "an expression calls a stored function",
+            Self::EarlierRows => "an expression reads what earlier rows change",
             Self::GeneratedValues => "generated columns depend on the session",
             Self::AssignedKey => "it may change a unique key or the shard key",
             Self::Actions => "referential actions may affect other rows",

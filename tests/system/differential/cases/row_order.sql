@@ -90,3 +90,23 @@ CREATE TABLE sorted (id INT PRIMARY KEY, ref INT, FOREIGN KEY (ref) REFERENCES s
 INSERT INTO sorted VALUES (1, NULL), (2, 1), (3, 2), (4, 3), (5, 1);
 DELETE FROM sorted WHERE ref IS NOT NULL ORDER BY id;
 SELECT * FROM sorted ORDER BY id;
+
+-- A correlated subquery sees the cascades of earlier rows.
+CREATE TABLE customer (id INT PRIMARY KEY, household INT, n INT) /*!999999 SHARD BY HASH (id) */;
+CREATE TABLE holding (id INT PRIMARY KEY, customer INT, household INT, FOREIGN KEY (customer) REFERENCES customer (id) ON DELETE CASCADE ON UPDATE CASCADE) /*!999999 SHARD BY HASH (id) */;
+INSERT INTO customer VALUES (1, 1, 0), (2, 1, 0), (3, 1, 0), (4, 2, 0), (5, 2, 7), (6, 3, 0);
+INSERT INTO holding VALUES (11, 1, 1), (12, 2, 1), (13, 3, 1), (14, 4, 2), (15, 5, 2);
+BEGIN;
+DELETE FROM customer WHERE EXISTS (SELECT 1 FROM holding h WHERE h.household = customer.household AND h.customer <> customer.id);
+SELECT id FROM customer ORDER BY id;
+ROLLBACK;
+BEGIN;
+DELETE FROM customer WHERE id > 1 AND (SELECT COUNT(*) FROM holding WHERE household > n) > 2 LIMIT 3;
+SELECT id FROM customer ORDER BY id;
+ROLLBACK;
+BEGIN;
+DELETE FROM customer WHERE EXISTS (SELECT 1 FROM holding WHERE holding.customer = customer.id AND holding.id > 13);
+SELECT id FROM customer ORDER BY id;
+ROLLBACK;
+UPDATE customer SET n = (SELECT MAX(h.customer) FROM holding h WHERE h.customer <> customer.id), id = id + 10;
+SELECT id, n FROM customer ORDER BY id;
