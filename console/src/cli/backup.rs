@@ -391,9 +391,10 @@ fn list(all: &[BackupView]) -> String {
     let mut lines =
         table(&["BACKUP", "STATE", "AGE", "ROWS", "SIZE", "DURATION", "VERIFICATION", "IN"]);
     for one in all {
+        let step = one.progress.as_ref().filter(|_| one.state == RUNNING).map(|it| &it.step);
         lines.add_row([
             one.id.clone(),
-            one.state.clone(),
+            step.map_or_else(|| one.state.clone(), |step| format!("{}: {step}", one.state)),
             one.age_s.map_or_else(|| "-".to_owned(), show::seconds),
             show::count(one.rows),
             show::bytes(one.bytes),

@@ -106,12 +106,20 @@ pub(super) async fn watch(
         if output == Output::Json {
             return print_json(&job);
         }
-        println!("job {id} started: {} · shardline rebalance watch {id}", job.summary);
+        println!("job {id} {}: {} · shardline rebalance watch {id}", beginning(&job), job.summary);
         return Ok(());
     }
     let job = wait_or_detach(api, id, wait.timeout_s).await?;
     print(&job, output)?;
     has_succeeded(&job)
+}
+
+/// Says whether a new job has started or is queued.
+pub(super) fn beginning(job: &JobView) -> String {
+    match job.phase == "planned" && job.moves.is_empty() {
+        true => format!("is queued and waits for {}", job.waits_for),
+        false => "started".to_owned(),
+    }
 }
 
 /// Gives a job a new goal, and waits until the job has reached it.

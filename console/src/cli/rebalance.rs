@@ -156,10 +156,7 @@ async fn start(arguments: &StartArguments) -> Result<(), Failure> {
         if !asks {
             show::plan(&started.plan, output)?;
         }
-        match job.moves.is_empty() && !job.is_over {
-            true => println!("job {} is queued: it waits for {}", job.id, job.waits_for),
-            false => println!("job {} started", job.id),
-        }
+        println!("job {} {}", job.id, super::job::beginning(job));
     }
     watch(&api, job.id, arguments.wait.after(begun), output).await
 }

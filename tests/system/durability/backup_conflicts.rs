@@ -1,4 +1,4 @@
-//! What happens beside a backup makes it fail, rather than wrong, and harms no other backup.
+//! What happens beside a backup restarts or fails it, rather than making it wrong, and harms no other backup.
 
 use super::bucket::Bucket;
 use crate::operations::{ends_with, json};
@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use shardline_tests::{UpCluster, sql, timing::HANG, wait};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn swapped_tables_and_a_taken_id_fail_the_backup() -> Result<()> {
+async fn swapped_tables_restart_a_backup_and_a_taken_id_fails_it() -> Result<()> {
     let bucket = Bucket::start().await?;
     let cluster = UpCluster::start_with(&["--shards", "1"], None, &bucket.variables()).await?;
     let mut client = cluster.connect().await?;
@@ -16,6 +16,7 @@ async fn swapped_tables_and_a_taken_id_fail_the_backup() -> Result<()> {
         &["gate", "a", "b"].map(|it| format!("CREATE TABLE {it} (x INT, y INT)")),
     )
     .await?;
+    sql::run(&mut client, &["INSERT INTO a VALUES (1, 2)", "INSERT INTO b VALUES (3, 4)"]).await?;
     let mut shard = cluster.connect_shard("s1").await?;
 
     for swap in [
@@ -32,14 +33,16 @@ async fn swapped_tables_and_a_taken_id_fail_the_backup() -> Result<()> {
             sql::run(&mut client, &[swap]).await?;
             sql::run(&mut shard, &["UNLOCK TABLES"]).await
         };
-        let (error, ()) = tokio::try_join!(
-            ends_with(&cluster, 1, &["backup", "create", "--workers", "1"]),
-            interfere
-        )?;
-        ensure!(
-            error.contains("was replaced") || error.contains("differ from the catalog"),
-            "{error}"
-        );
+        let (backup, ()) =
+            tokio::try_join!(json(&cluster, &["backup", "create", "--workers", "1"]), interfere)?;
+
+        let rows = "SELECT a.x, a.y, b.x, b.y FROM d.a, d.b";
+        let swapped = sql::rows(&mut client, rows).await?;
+        sql::run(&mut client, &["DROP DATABASE d"]).await?;
+        ends_with(&cluster, 0, &["restore", "start", backup["id"].as_str().context("an id")?])
+            .await?;
+        assert_eq!(sql::rows(&mut client, rows).await?, swapped);
+        sql::run(&mut client, &["USE d"]).await?;
     }
 
     // Another cluster has a backup for each of the next seconds.

@@ -55,9 +55,11 @@ async fn wait_until_finished(cluster: &UpCluster, job: &str) -> Result<Value> {
 async fn overlapping_rebalances_run_in_turn() -> Result<()> {
     let (cluster, _) = start().await?;
     let first = start_slow_job(&cluster).await?;
-    let cancelled = move_slots(&cluster, "0-5999", "s2", &[]).await?;
     let wider = move_slots(&cluster, "1000-2999", "s2", &[]).await?;
+    let cancelled = move_slots(&cluster, "0-5999", "s2", &[]).await?;
     let needless = move_slots(&cluster, "0-999", "s2", &[]).await?;
+    // These slots are on s1 now, and on s2 when its turn comes.
+    let back = move_slots(&cluster, "2000-2999", "s1", &[]).await?;
 
     let queued = json(&cluster, &["job", "show", &wider]).await?;
     assert_eq!(queued["waits_for"], format!("job {first} to end"));
@@ -68,9 +70,33 @@ async fn overlapping_rebalances_run_in_turn() -> Result<()> {
     assert!(wait_until_finished(&cluster, &wider).await?["rows_copied"].as_u64() > Some(0));
     assert_eq!(wait_until_finished(&cluster, &needless).await?["rows_copied"], 0);
     assert_eq!(json(&cluster, &["job", "show", &cancelled]).await?["phase"], "cancelled");
-    let again = ["rebalance", "start", "--table", "d.t", "--slots", "0-2999", "--to", "s2"];
-    assert!(ends_with(&cluster, 0, &again).await?.contains("nothing to move"));
+    wait_until_finished(&cluster, &back).await?;
+    for (slots, owner) in [("0-1999", "s2"), ("2000-5999", "s1")] {
+        let again = ["rebalance", "start", "--table", "d.t", "--slots", slots, "--to", owner];
+        assert!(ends_with(&cluster, 0, &again).await?.contains("nothing to move"));
+    }
     assert_eq!(check(&cluster, "d", &["t"]).await?, [ROWS]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_waits_for_a_move_to_its_shard() -> Result<()> {
+    let (cluster, mut client) = start().await?;
+    let first = start_slow_job(&cluster).await?;
+    let impossible = move_slots(&cluster, "2000-2999", "s2", &[]).await?;
+    let drain = ["shard", "drain", "s2", "--yes", "--until", "finished", "--no-wait"];
+    let undone = json(&cluster, &drain).await?["id"].to_string();
+    ends_with(&cluster, 0, &["shard", "drain", "s2", "--undo", "--yes"]).await?;
+    assert_eq!(json(&cluster, &["job", "show", &undone]).await?["phase"], "cancelled");
+
+    let drain = json(&cluster, &drain).await?["id"].to_string();
+    release(&cluster, &first).await?;
+    wait_until_finished(&cluster, &drain).await?;
+    assert_eq!(json(&cluster, &["job", "show", &impossible]).await?["phase"], "failed");
+    ends_with(&cluster, 0, &["rebalance", "cancel", &impossible, "--yes"]).await?;
+    let mut drained = cluster.connect_shard("s2").await?;
+    assert_eq!(sql::value(&mut drained, "SELECT COUNT(*) FROM d.t").await?, "0");
+    assert_eq!(sql::value(&mut client, "SELECT COUNT(*) FROM d.t").await?, ROWS.to_string());
     Ok(())
 }
 

@@ -113,7 +113,7 @@ fn refused(error: &PlanError) -> OperationError {
 }
 
 /// Returns the goal for each colocation group that the request covers.
-fn goals_by_group(
+pub(super) fn goals_by_group(
     catalog: &Catalog,
     request: &PlanRequest,
 ) -> Result<BTreeMap<GroupId, Goal>, OperationError> {

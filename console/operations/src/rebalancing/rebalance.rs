@@ -1,7 +1,11 @@
 //! Starts and controls jobs. The desired state is written to the catalog, where the job's driver
 //! picks it up.
 
-use super::{Rebalancing, queue};
+use super::{
+    Rebalancing,
+    goals::goals_by_group,
+    queue::{self, Blocker, QueuedJob},
+};
 use crate::{
     JobVerb, JobView, PlanRequest, StartRequest, StartResult, ThrottleRequest, UntilRequest,
 };
@@ -15,7 +19,7 @@ use shardline_model::{
     moves::{DesiredState, Job, JobKind, JobPhase, JobState, MoveState, StopPoint, Throttle},
 };
 use shardline_rebalancer::{plan::RebalancePlan, workflow::Step};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Maximum attempts to update a job, which its driver updates concurrently.
 const ATTEMPTS_MAX: usize = 50;
@@ -32,20 +36,27 @@ const WAITS_FOR_CUTOVER: &str = " (waits for cutover)";
 
 impl Rebalancing {
     /// Starts a job from an existing plan, or from a goal that is planned first. A job with a goal
-    /// is queued behind a running job that it conflicts with.
+    /// is queued behind the running jobs on its tables.
     ///
     /// # Errors
     /// The plan is stale, or it conflicts with a job that it cannot wait for.
     pub async fn start(&self, request: StartRequest) -> Result<StartResult, OperationError> {
         let throttle = update_throttle(Throttle::default(), &request.throttle)?;
+        let (mut groups, mut earlier) = (BTreeSet::new(), None);
         let plan = match (request.plan, &request.goal) {
             (Some(plan), None) => plan,
-            (None, Some(goal)) => self.plan_of_now(goal).await?,
+            (None, Some(goal)) => {
+                let plan = self.plan_of_now(goal).await?;
+                let catalog = self.control.catalog();
+                groups.extend(goals_by_group(&catalog, goal)?.into_keys());
+                earlier = queue::earlier_job(&catalog, &groups, None);
+                plan
+            }
             (Some(_), Some(_)) | (None, None) => {
                 return Err(OperationError::usage("specify either a plan or a goal"));
             }
         };
-        if !plan.is_current(&self.control.catalog()) {
+        if earlier.is_none() && !plan.is_current(&self.control.catalog()) {
             return Err(OperationError::new(
                 shardline_admin::error::Problem::Stale,
                 "stale_plan",
@@ -57,11 +68,15 @@ impl Rebalancing {
             )
             .hint("create a new plan: shardline rebalance plan"));
         }
-        if plan.moves.is_empty() {
+        if earlier.is_none() && plan.moves.is_empty() {
             return Ok(StartResult { job: None, table_jobs: Vec::new(), plan });
         }
         let id = self.create(&plan, request.until, throttle).await?;
-        self.begin_or_enqueue(id, &plan, request.goal.as_ref()).await?;
+        let queued = |blocker| request.goal.map(|goal| QueuedJob { id, goal, groups, blocker });
+        if let Err(error) = self.begin_or_enqueue(id, &plan, earlier, queued).await {
+            self.end_unstarted(id, JobPhase::Cancelled, Some(&error.message)).await?;
+            return Err(error.hint("run `shardline job list` to check for conflicting jobs"));
+        }
         Ok(StartResult { job: Some(self.job(id.0).await?), table_jobs: Vec::new(), plan })
     }
 
@@ -109,37 +124,31 @@ impl Rebalancing {
         id.ok_or_else(|| OperationError::failed("metadata", "no job id was assigned"))
     }
 
+    /// Gives a new job its moves, or else the record that `queued` makes for a job with a goal.
     async fn begin_or_enqueue(
         &self,
         id: JobId,
         plan: &RebalancePlan,
-        goal: Option<&PlanRequest>,
+        earlier: Option<JobId>,
+        queued: impl FnOnce(Blocker) -> Option<QueuedJob>,
     ) -> Result<(), OperationError> {
-        let begin = Change::BeginMoves { job: id, moves: plan.new_moves() };
-        let Err(mut error) = self.control.propose(begin).await else { return Ok(()) };
-        if let Some(goal) = goal
-            && let Ok(catalog) = self.control.latest_catalog().await
-            && let Some(other) = queue::conflicting_job(&catalog, id, plan)
-            && catalog.is_job_running(other)
-        {
-            match self.enqueue(id, other, goal).await {
-                Ok(()) => return Ok(()),
-                Err(refusal) => error = refusal,
+        let (blocker, refusal) = match earlier {
+            Some(job) => (Some(Blocker::Earlier(job)), Ok(())),
+            None => {
+                let begin = Change::BeginMoves { job: id, moves: plan.new_moves() };
+                let Err(error) = self.control.propose(begin).await else { return Ok(()) };
+                let catalog = self.control.latest_catalog().await?;
+                let other = queue::conflicting_job(&catalog, id, plan);
+                (
+                    other.filter(|it| catalog.is_job_running(*it)).map(Blocker::Conflicting),
+                    Err(error),
+                )
             }
+        };
+        match blocker.and_then(queued) {
+            Some(queued) => self.enqueue(&queued).await,
+            None => refusal,
         }
-        self.give_up(id, &error.message).await?;
-        Err(error.hint("run `shardline job list` to check for conflicting jobs"))
-    }
-
-    /// Cancels a job whose moves could not be created.
-    pub(super) async fn give_up(&self, id: JobId, reason: &str) -> Result<(), OperationError> {
-        self.change_job(id, |_, job| {
-            let mut reason = reason.to_owned();
-            reason.truncate(reason.floor_char_boundary(JOB_TEXT_BYTES_MAX));
-            let phase = JobPhase::Cancelled;
-            Ok(JobState { phase, last_error: Some(reason), ..job.state.clone() })
-        })
-        .await
     }
 
     /// Changes a job's desired state.

@@ -11,6 +11,7 @@ use shardline_base::unix_s;
 use shardline_model::{
     catalog::{Catalog, ServerAddress, Shard, ShardStatus, TableKind},
     change::Change,
+    moves::JobKind,
     schema::{SHARD_ADD_LOCK, SchemaStage},
     sql::quote_identifier,
 };
@@ -34,8 +35,9 @@ const SCHEMA_CHANGE_WAIT_MAX: Duration = Duration::from_secs(30);
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 /// Maximum attempts to add a shard while the schema changes.
 const JOINS_MAX: u32 = 3;
-/// The error code of an attempt that a schema change has overtaken.
+/// The error codes of an attempt that a schema change has overtaken.
 const CHANGED_MEANWHILE: &str = "changed_meanwhile";
+const COPY_FAILED: &str = "copy";
 /// Timeout for copying the broadcast tables.
 const COPY_MAX: Duration = Duration::from_secs(6 * 3_600);
 
@@ -70,16 +72,25 @@ impl Topology {
         let _alone = self.membership.start_alone(()).map_err(|_| {
             OperationError::precondition("busy", "another shard is being added or removed")
         })?;
-        let mut attempts = 1;
-        loop {
+        for _ in 0..JOINS_MAX {
             self.control.wait_behind(|it| it.schema_changes.values().next().map(|it| it.job)).await;
-            match Box::pin(self.try_add_shard(request)).await {
-                Err(error) if error.code == CHANGED_MEANWHILE && attempts < JOINS_MAX => {
-                    attempts += 1
-                }
-                added => return added,
+            let last_job = self.control.catalog().last_ids.job;
+            let error = match Box::pin(self.try_add_shard(request)).await {
+                Ok(shard) => return Ok(shard),
+                Err(error) => error,
+            };
+            // DDL on a broadcast table ends its copy.
+            let catalog = self.control.catalog();
+            let has_ddl =
+                catalog.jobs.values().any(|it| it.id.0 > last_job && it.kind == JobKind::Schema);
+            if !(has_ddl && [CHANGED_MEANWHILE, COPY_FAILED].contains(&error.code.as_str())) {
+                return Err(error);
             }
+            tracing::info!(%error, "adding the shard starts again after a schema change");
         }
+        let message = format!("schema changes overtook {JOINS_MAX} attempts to add the shard");
+        Err(OperationError::precondition(CHANGED_MEANWHILE, message)
+            .hint(format!("retry when they have ended: shardline shard add {}", request.name)))
     }
 
     async fn try_add_shard(&self, request: &AddRequest) -> Result<ShardView, OperationError> {
@@ -388,6 +399,6 @@ pub(super) fn address(text: &str) -> Result<ServerAddress, OperationError> {
 }
 
 fn copy_failed(error: MoveError) -> OperationError {
-    OperationError::failed("copy", shardline_base::chain(&error))
+    OperationError::failed(COPY_FAILED, shardline_base::chain(&error))
         .hint("fix the error, then run the command again")
 }

@@ -107,7 +107,13 @@ impl Topology {
         start.goal =
             Some(PlanRequest { drain: Some(shard.name.clone()), ..start.goal.unwrap_or_default() });
         let table_jobs = self.move_to_home_shards(&tables, throttle).await?;
-        Ok(StartResult { table_jobs, ..self.rebalancing.start(start).await? })
+        let started = self.rebalancing.start(start).await.map_err(|error| {
+            let undo =
+                format!("{name} takes no new data until `shardline shard drain {name} --undo`");
+            let hints = Vec::from_iter(error.hint.clone().into_iter().chain([undo]));
+            error.hint(hints.join("; "))
+        })?;
+        Ok(StartResult { table_jobs, ..started })
     }
 
     /// Allows new data on a shard again.
@@ -121,6 +127,7 @@ impl Topology {
             let message = format!("shard {name} is not being drained");
             return Err(OperationError::precondition("not_draining", message));
         }
+        self.rebalancing.cancel_queued_drains(&catalog.shard_name(id)).await?;
         self.control.propose(Change::SetApart { id, apart: None }).await?;
         if let Some(local) = self.local.get().filter(|_| catalog.is_compute_node(id)) {
             local.joined(name, false).await?;
