@@ -15,6 +15,8 @@ pub(super) struct CascadeReads {
     target: Arc<Table>,
     /// The name that qualifies the target's columns.
     qualifier: String,
+    /// Whether the statement has ORDER BY or LIMIT.
+    is_ordered: bool,
     /// One for each action, with its key if that references the target.
     changed: Vec<(Arc<Table>, Option<ForeignKey>)>,
 }
@@ -33,12 +35,21 @@ impl CascadeReads {
         }
         // A server finds all rows first if a subquery reads the target.
         changed.retain(|it| it.0.id != change.table.id);
-        (!changed.is_empty()).then(|| Self { target: change.table.clone(), qualifier, changed })
+        let is_ordered = !body.order_and_limit.trim_ascii().is_empty();
+        let target = change.table.clone();
+        (!changed.is_empty()).then_some(Self { target, qualifier, is_ordered, changed })
     }
 
     /// Whether a subquery starts at the token `at` whose result an earlier row may change.
     pub(super) fn is_affected(&self, tokens: &Tokens<'_>, at: usize) -> bool {
         if tokens.kind(at) != Some(TokenKind::LeftParen) || !tokens.is_keyword(at + 1, "SELECT") {
+            return false;
+        }
+        // MySQL makes it a semijoin, which finds all rows first.
+        let is_join = !tokens.mode.is_mariadb()
+            && !self.is_ordered
+            && tokens.is_any_keyword(at.wrapping_sub(1), &["EXISTS", "IN"]);
+        if is_join {
             return false;
         }
         let query = at..tokens.closing(at).unwrap_or(tokens.len());

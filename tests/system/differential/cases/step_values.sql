@@ -10,12 +10,14 @@ CREATE TRIGGER logging BEFORE INSERT ON target FOR EACH ROW INSERT INTO log VALU
 
 INSERT INTO target (id, y, s) SELECT 1, e, 'ab' FROM source;
 INSERT INTO target (id, y, s) VALUES (2, 0x31, 'x');
+-- MySQL copies a DATE column into an integer as a DATETIME, which the proxy does not.
+#! mariadb
 INSERT INTO target (id, n, s) SELECT 3, d, 'x' FROM source;
-#! error 1292
+#! mariadb error 1292
 INSERT INTO target (id, y, s) SELECT 4, d, 'x' FROM source;
 #! mariadb error 1292
 INSERT INTO target (id, y) SELECT 5, t FROM source;
-#! error 1406
+#! mariadb error 1406
 INSERT INTO target (id, b, s) SELECT 6, d, 'x' FROM source;
 SET timestamp = 1700000000.654321;
 INSERT INTO target (id, s) VALUES (7, UNIX_TIMESTAMP(NOW(3)));
@@ -59,6 +61,7 @@ INSERT IGNORE INTO amount (id) VALUES (1), (2);
 #! error 1048
 INSERT INTO amount (id) SELECT id FROM source ON DUPLICATE KEY UPDATE code = NULLIF(s, s);
 UPDATE source SET d = '2024-00-00' WHERE id = 2;
+#! mariadb
 INSERT INTO target (id, y, b, s) SELECT 20, d, d, 'x' FROM source WHERE id = 2;
 SET sql_mode = DEFAULT;
 SELECT * FROM amount ORDER BY id;
